@@ -219,7 +219,21 @@ def test_an_interrupted_drain_leaves_a_broker_in_maintenance_as_it_was(shell):
     assert status(shell)["brokers"][0]["condition"] == "maintenance"
 
 
+@pytest.fixture
+def default_hangup():
+    """Gives commands the default action for SIGHUP, even if the tests run under `nohup`.
+
+    A child inherits an ignored signal, and `vltava` leaves SIGHUP ignored. A handler becomes the default on exec.
+    """
+    previous = signal.getsignal(signal.SIGHUP)
+    if previous == signal.SIG_IGN:
+        signal.signal(signal.SIGHUP, lambda *_: None)
+    yield
+    signal.signal(signal.SIGHUP, previous)
+
+
 @pytest.mark.long
+@pytest.mark.usefixtures("default_hangup")
 @pytest.mark.parametrize(("operation", "number"), [(REBALANCE, signal.SIGINT), (DRAIN, signal.SIGTERM),
                                                    (REBALANCE, signal.SIGHUP)])
 def test_an_interruption_cancels_the_moves(shell, cluster, operation, number):

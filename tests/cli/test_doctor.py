@@ -108,13 +108,15 @@ def test_voters_brokers_and_partitions(tmp_path):
         shell.run("reassign move moved 0 --replicas 4")
         find(shell, "under-replicated: triple-0")
         found = findings(shell)
+        # The even number of voters is only a note, because all brokers have loopback addresses.
         assert [(row["severity"], row["check"]) for row in found] == [
-            *[("critical", "partitions")] * 2, *[("warning", "quorum")] * 2, ("warning", "brokers"),
-            *[("warning", "partitions")] * 2, ("warning", "reassignments"), ("note", "partitions")], found
+            *[("critical", "partitions")] * 2, ("warning", "quorum"), ("warning", "brokers"),
+            *[("warning", "partitions")] * 2, ("warning", "reassignments"),
+            ("note", "quorum"), ("note", "partitions")], found
         assert "without a leader: alone-0" in found[0]["problem"] and "acks=all writes: pair-0" in found[1]["problem"]
-        assert found[0]["fix"].startswith("Start broker 4") and found[3]["command"] == down["command"]
+        assert found[0]["fix"].startswith("Start broker 4") and found[-2]["command"] == down["command"]
         follow(down)
-        follow(found[-2])
+        follow(found[-3])
 
         cluster.broker(4).wipe()
         cluster.start()

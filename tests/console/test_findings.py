@@ -18,6 +18,8 @@ SHOWN = """() => ({
   findings: [...document.querySelectorAll(".finding")].map((finding) =>
     [".badge", ".muted", "strong", "p", "pre"].map((part) => finding.querySelector(part)?.textContent ?? null)),
 })"""
+#: The doctor's fields in the order of `SHOWN`. `remedy` is a name for scripts, and the page shows its text in `fix`.
+FIELDS = ("severity", "check", "problem", "fix", "command")
 TONES = {0: "good", 1: "bad", 3: "warn", 4: "unknown"}
 
 
@@ -36,7 +38,7 @@ def wait_agreed(page, broker, *texts):
     def agree():
         doctor, shown = run(broker, "doctor -o json", check=False), page.evaluate(SHOWN)
         print(doctor.stdout, shown)
-        findings = [list(finding.values()) for finding in json.loads(doctor.stdout)]
+        findings = [[finding[field] for field in FIELDS] for finding in json.loads(doctor.stdout)]
         return (all(text in doctor.stdout for text in texts) and comparable(findings) == comparable(shown["findings"])
                 and TONES[doctor.returncode] in shown["badge"].split())
 

@@ -83,6 +83,7 @@ class Pair:
         self.label = ""
         #: The names of the present test's topics, groups and transactions begin with this.
         self.prefix = ""
+        self.restarts = 0
 
     @contextmanager
     def case(self, label: str) -> Iterator[None]:
@@ -155,6 +156,7 @@ class Pair:
 
     def restart(self) -> None:
         self.assert_alive()
+        self.restarts += 1
         for side in self.sides:
             side.disconnect()
             side.cluster.stop()

@@ -21,6 +21,8 @@ OMITTED = re.compile("|".join([
     r"ConsumerGroupHeartbeat GroupId=blank",
     # Kafka fetches while it applies the release, so which records it delivers is a race.
     r"ShareFetch .*AcknowledgeTypes\[0\]=2",
+    # Whether the transaction is already older than a millisecond or two is a race.
+    r"ListTransactions DurationFilter=[12]",
     # Lists what only Kafka has accepted from other cases. test_administration.py covers filters.
     r"DescribeClientQuotas Components=empty",
 ]))

@@ -83,6 +83,8 @@ class Records(Workload):
     def __init__(self, scope: Scope, random: Random) -> None:
         super().__init__(scope, random)
         self.producers = [Producer(self.pair, None, self.topic).initialized() for _ in range(2)]
+        #: For each producer id, the epoch and sequence of its batches, with the number of restarts before each write.
+        self.written: dict[int, dict[tuple[int, int], int]] = {producer.id: {} for producer in self.producers}
 
     def step(self) -> None:
         topic, random = self.topic, self.random
@@ -95,7 +97,8 @@ class Records(Workload):
             case "idempotent":
                 sent = replace(producer, sequence=max(0, producer.sequence + 2 * self.skew()))
                 sent.epoch = max(0, sent.epoch + self.skew())
-                if not errors(self.send("Produce", sent.produce())):
+                if not self._is_forgotten_by_kafka(sent) and not errors(self.send("Produce", sent.produce())):
+                    self.written[sent.id].setdefault((sent.epoch, sent.sequence), self.pair.restarts)
                     producer.epoch, producer.sequence = sent.epoch, sent.sequence + 2
             case "bump":
                 producer.epoch, producer.sequence = producer.epoch + 1, 0
@@ -107,6 +110,18 @@ class Records(Workload):
                 self.send("DeleteRecords", {"Topics": topic.partition(Offset=offset), "TimeoutMs": TIMEOUT_MS})
             case _:
                 self.compare()
+
+    def _is_forgotten_by_kafka(self, sent: Producer) -> bool:
+        """Whether this repeats a batch of the present epoch, from before a restart, that Kafka no longer remembers.
+
+        Kafka answers OUT_OF_ORDER_SEQUENCE_NUMBER, where Vltava may recognize the duplicate. Its snapshots hold a
+        producer's last five batches, not only the last, and it remembers those after five later ones (ADR 12).
+        """
+        written, key, restarts = self.written[sent.id], (sent.epoch, sent.sequence), self.pair.restarts
+        if key not in written or written[key] == restarts or sent.epoch < max(written)[0]:
+            return False
+        later = [each for each in written if each > key]
+        return len(later) >= 5 or any(written[each] < restarts for each in later)
 
 
 class ClassicGroup(Workload):
