@@ -109,7 +109,8 @@ def test_an_import_leaves_kafkas_tiered_segments_behind_only_on_request(kafka):
 
 @pytest.mark.long
 def test_config_errors_and_offsets_are_kafkas(start, files, kafka):
-    vltava = start(files, vltava_remote_storage_upload_interval_ms="3600000")
+    # Like Kafka, Vltava then uploads only closed segments, although the records' timestamps are from 1970.
+    vltava = start(files, vltava_remote_storage_upload_interval_ms=str(200 * 365 * 86_400_000))
     expected, found = (dict([*offsets(cluster), *config_errors(cluster)]) for cluster in (kafka, vltava))
     expected |= INTENDED
     different = [f"{step}: {found[step]}, expected {it}" for step, it in expected.items() if found[step] != it]
