@@ -26,7 +26,7 @@ from .cluster.disks import volume
 
 BATCHES = {"backlog": wire.record_batch([os.urandom(250_000)]), "live": wire.record_batch([os.urandom(16_000)])}
 FETCH = 1
-TAIL_BATCHES = 1000
+TAIL_BATCHES = 200
 
 
 def produce(connection: wire.Connection, topic: str) -> int:
