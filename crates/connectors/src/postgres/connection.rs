@@ -69,8 +69,8 @@ impl Connection {
         outcome.and_then(|value| Ok(ended.map(|()| value)?))
     }
 
-    /// Runs a statement with `IF NOT EXISTS`. That fails if another session is creating the same table, but only once the
-    /// table exists.
+    /// Runs a statement with `IF NOT EXISTS`. If another session is creating the same table, that waits for it and then
+    /// fails, so a second attempt succeeds.
     pub(super) async fn define(&self, sql: &str) -> Result<(), Error> {
         const RACES: [SqlState; 3] =
             [SqlState::UNIQUE_VIOLATION, SqlState::DUPLICATE_TABLE, SqlState::DUPLICATE_OBJECT];

@@ -63,8 +63,8 @@ pub struct Duplicates {
 }
 
 impl Duplicates {
-    /// Notes a dead letter, and returns the time of the earlier one that it repeats. The content counts too, because a recreated
-    /// topic has other records at the same offsets.
+    /// Notes a dead letter, and returns the time of the earlier one that it repeats. The content counts too, because a
+    /// recreated topic has other records at the same offsets.
     pub fn check(&mut self, letter: &Letter<'_>) -> Option<TimestampMs> {
         let ((partition, source_offset), record) = (letter.source.as_ref()?, letter.record);
         while let Some((_, old)) =
