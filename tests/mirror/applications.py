@@ -46,6 +46,9 @@ def send(site: Site, producer: Producer, topic: str, serial: int, **fields: Any)
     producer.produce(topic, headers={"serial": b"%d" % serial}, on_delivery=lambda error, _: errors.append(error),
                      **fields)
     wait_for(f"a write to {topic}", lambda: not producer.flush(0.5) or site.is_lost, TIMEOUT)
+    if not errors:
+        # A successor on the same ports would get the record in the middle of an audit.
+        producer.purge()
     assert errors == [None], f"{topic}: {errors}"
 
 
