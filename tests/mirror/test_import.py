@@ -359,6 +359,14 @@ def test_the_progress_of_share_groups_is_left_behind_only_on_request(new_kafka, 
     vltava = take_over(kafka, vltava_import_leave_behind="queues").start()
     assert "leaves behind the progress of share groups" in vltava.brokers[0].log_text()
     assert values(vltava, "jobs") == jobs and not vltava.topic("__share_group_state")
+    context = {"topic": "jobs", "partition": "0", "offset": "0", "group": "workers"}
+    create_topic(vltava, "dlq.workers")
+    produce(vltava, "dlq.workers", [{"value": None, "headers": {f"__dlq.errors.{k}": v for k, v in context.items()}}])
+    redrive = "queues redrive workers --dead-letter-topic dlq.workers --allow-topic jobs"
+    assert "with only an offset" in run_vltava(*redrive.split(), "-b", vltava.bootstrap, code=1).stderr
+    run(vltava, "configs set group workers vltava.redrive.trust.offsets=true")
+    run(vltava, redrive)
+    assert len(values(vltava, "jobs")) == len(jobs) + 1
 
 
 @pytest.mark.long
@@ -418,6 +426,45 @@ def test_a_replica_that_has_lost_a_segment_does_not_take_it_from_the_others(new_
     vltava.wait_in_sync(*topics)
     assert [values(vltava, topic) for topic in topics] == before
     assert "orders-0 lacks offsets 0 to 0" in vltava.brokers[0].log_text()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("separate_controller", [True, False])
+def test_a_segment_that_is_lost_from_a_cleaned_log_is_told_from_compaction(new_kafka, take_over, separate_controller):
+    kafka = new_kafka(brokers=2, separate_controller=separate_controller).start()
+    run_vltava("kafka-topics", "--bootstrap-server", kafka.bootstrap, "--create", "--topic", "table",
+               "--replica-assignment", "1:2", "--config", f"segment.bytes={1 << 20}")
+    # Each segment ends with a record that the next one overwrites.
+    pairs = [[{"key": b"%d" % step, "value": b"x" * 700_000}, {"key": b"again", "value": b"y"}] for step in range(6)]
+    produce(kafka, "table", [record for pair in pairs for record in pair], batch_num_messages=1)
+    intact, damaged = (node.data / "table-0" for node in reversed(kafka.brokers))
+    uncleaned = shutil.copytree(intact, kafka.brokers[1].data.with_name("uncleaned"))
+    run(kafka, "configs set topic table cleanup.policy=compact")
+    checkpoint = kafka.brokers[0].data / "cleaner-offset-checkpoint"
+    wait_for("compaction", lambda: "table 0 10" in checkpoint.read_text(), TIMEOUT, 0.5)
+    before = values(kafka, "table")
+    kafka.destroy()
+    shutil.rmtree(intact)
+    uncleaned.rename(intact)
+    files = list(damaged.glob(f"{4:020}.*"))
+    for path in files:
+        path.rename(f"{path}-lost")
+
+    originals, vltava = checksums(kafka), take_over(kafka)
+    nodes = [*vltava.controllers, *vltava.brokers]
+    for node in nodes:
+        node.start()
+    cause = "broker 1 lacks offset 4 of table-0, where broker 2 has the last record of a key"
+    wait_for("the refusal", lambda: any(cause in node.log_text() for node in nodes), TIMEOUT)
+    vltava.destroy()
+    assert checksums(kafka) == originals
+    if separate_controller:
+        shutil.rmtree(damaged)
+        shutil.copytree(intact, damaged)
+    else:
+        for path in files:
+            Path(f"{path}-lost").rename(path)
+    assert set(values(take_over(kafka).start(), "table")) >= set(before)
 
 
 @pytest.mark.long

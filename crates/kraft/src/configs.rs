@@ -36,6 +36,12 @@ impl KafkaMetadata {
     }
 
     pub(crate) fn convert_configs(&self, options: &Options, converted: &mut Converted) {
+        // Kafka's dead letters have no topic id, so nothing shows whether their topics were recreated.
+        converted.image.replay(&MetadataRecord::Config {
+            resource: ConfigResource::ClusterDefault,
+            name: "group.vltava.redrive.trust.offsets".to_owned(),
+            value: Some("false".to_owned()),
+        });
         for ((kind, owner), configs) in self.configs.iter().filter(|(_, configs)| !configs.is_empty()) {
             let (resource, title) = match *kind {
                 TOPIC_RESOURCE => match self.topic_ids.get(owner).filter(|_| !is_left_out(owner)) {

@@ -15,7 +15,7 @@ use vltava_protocol::batch::{self, BatchView};
 use crate::conversion::SHARE_STATE_TOPIC;
 use crate::{Converted, Options, Refusal, Unsupported};
 
-const MAX_BATCH_BYTES: usize = 128 << 20;
+pub(crate) const MAX_BATCH_BYTES: usize = 128 << 20;
 
 /// Types of records in `__consumer_offsets` that coordinators derive from the others.
 const DERIVED_TYPES: [i16; 6] = [4, 9, 12, 13, 15, 18];

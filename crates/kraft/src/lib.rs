@@ -1,10 +1,12 @@
 //! The decisions of an import from Apache Kafka (ADR 31). This crate reads no file: the binary passes it their bytes.
 //!
 //! [`Replay`] turns one node's metadata log into [`KafkaMetadata`]. [`founder::decide`] says whose log the cluster takes,
-//! and [`KafkaMetadata::convert`] makes an image of it. [`InternalLog`] checks the records of the coordinators.
+//! and [`KafkaMetadata::convert`] makes an image of it. [`InternalLog`] checks the records of the coordinators,
+//! and [`comparison`] the replicas of compacted topics.
 //!
 //! No length in the input is trusted, and memory grows only with the bytes that were read.
 
+pub mod comparison;
 mod configs;
 mod conversion;
 pub mod founder;

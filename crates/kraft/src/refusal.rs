@@ -16,6 +16,8 @@ pub enum Unsupported {
     DelegationTokens,
     /// Offsets that a log lacks although its topic is not compacted.
     MissingRecords,
+    /// Records that only some replicas of a compacted log have.
+    ReplicaDifferences,
 }
 
 /// A metadata log that cannot be read.
@@ -78,7 +80,8 @@ pub enum Refusal {
 }
 
 impl Unsupported {
-    const ALL: [Self; 4] = [Self::Queues, Self::TieredSegments, Self::DelegationTokens, Self::MissingRecords];
+    const ALL: [Self; 5] =
+        [Self::Queues, Self::TieredSegments, Self::DelegationTokens, Self::MissingRecords, Self::ReplicaDifferences];
 
     const fn name(self) -> &'static str {
         match self {
@@ -86,6 +89,7 @@ impl Unsupported {
             Self::TieredSegments => "tiered-segments",
             Self::DelegationTokens => "delegation-tokens",
             Self::MissingRecords => "missing-records",
+            Self::ReplicaDifferences => "replica-differences",
         }
     }
 
@@ -95,6 +99,7 @@ impl Unsupported {
             Self::TieredSegments => "tiered segments",
             Self::DelegationTokens => "delegation tokens",
             Self::MissingRecords => "records that a log lacks",
+            Self::ReplicaDifferences => "differences between replicas of compacted topics",
         }
     }
 
@@ -106,6 +111,7 @@ impl Unsupported {
             Self::TieredSegments => "the topics then have only their local records, and are no longer tiered",
             Self::DelegationTokens => "clients then need another way to log in",
             Self::MissingRecords => "consumers of this replica then skip those offsets, as they do with Kafka",
+            Self::ReplicaDifferences => "what consumers read then depends on the leader, as with Kafka",
         }
     }
 }

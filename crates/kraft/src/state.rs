@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_metadata::scram::{ScramCredential, ScramMechanism};
 use vltava_metadata::{BrokerRegistration, ConfigImage, PartitionChange, PartitionRecord};
-use vltava_types::{BrokerId, HostPort, LeaderEpoch, ProducerId, TopicId, Uuid};
+use vltava_types::{BrokerId, HostPort, LeaderEpoch, ProducerId, TopicId, TopicPartition, Uuid};
 
 use crate::records::{Acl, ConfigOwner, QuotaOwner, Record, Voters};
 use crate::{Damage, LogEnd};
@@ -60,8 +60,16 @@ impl KafkaMetadata {
     /// The registered brokers that have replicas.
     #[must_use]
     pub fn hosts(&self) -> BTreeSet<BrokerId> {
-        let replicas = self.topics.values().flat_map(|topic| topic.partitions.values()).flat_map(|it| &it.replicas);
+        let replicas = self.assignments().flat_map(|(_, _, replicas)| replicas);
         replicas.filter(|id| self.brokers.contains_key(id)).copied().collect()
+    }
+
+    /// Every partition with its topic's name and its replicas.
+    pub fn assignments(&self) -> impl Iterator<Item = (&str, TopicPartition, &[BrokerId])> {
+        self.topics.values().flat_map(|topic| {
+            let id = |it: &PartitionRecord| TopicPartition { topic_id: it.topic_id, partition: it.partition };
+            topic.partitions.values().map(move |it| (topic.name.as_str(), id(it), &it.replicas[..]))
+        })
     }
 
     /// The dynamic config of a topic, or else the first of these dynamic configs of brokers that is set.

@@ -1,26 +1,37 @@
-//! The reports that precede an import from Apache Kafka, over the control plane.
+//! The reports and questions that precede an import from Apache Kafka, over the control plane.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tonic::{Request, Response, Status};
 use vltava_metadata::Endpoint;
+use vltava_types::BrokerId;
 
 use crate::client::{NodeChannel, unary};
+use crate::connector::Connector;
 use crate::server::Routes;
 use crate::{CallError, Plane};
 
-use messages::AnnounceResponse;
-pub use messages::Announcement;
 use messages::import_client::ImportClient;
 use messages::import_server::{Import, ImportServer};
+use messages::{AnnounceResponse, PollRequest, PollResponse};
+pub use messages::{Announcement, Answer, EpochStart, LastRecord, LogRanges, OffsetRange, Question};
 
-const MAX_MESSAGE_BYTES: usize = 64 * 1024;
+/// Enough for a million records or gaps.
+const MAX_MESSAGE_BYTES: usize = 32 << 20;
 
-pub type Handler = Arc<dyn Fn(Announcement) + Send + Sync>;
+/// Enough for the largest message on a slow link. Pings detect a dead connection sooner.
+const POLL_TIMEOUT: Duration = Duration::from_mins(10);
+
+/// A voter's side.
+pub trait Handler: Send + Sync + 'static {
+    fn announce(&self, announcement: Announcement);
+
+    fn poll(&self, node_id: BrokerId, answer: Option<Answer>) -> impl Future<Output = Option<Question>> + Send;
+}
 
 /// Adds the service to the control plane.
-pub fn add_routes(routes: Routes, handler: Handler) -> Routes {
+pub fn add_routes(routes: Routes, handler: Arc<impl Handler>) -> Routes {
     routes.with(ImportServer::new(Service(handler)).max_decoding_message_size(MAX_MESSAGE_BYTES))
 }
 
@@ -30,13 +41,34 @@ pub async fn announce(to: &Endpoint, announcement: Announcement, deadline: Durat
     unary(deadline, announcement, |request| async move { client.announce(request).await }).await.map(drop)
 }
 
-struct Service(Handler);
+/// Fetches the questions of whichever node has an endpoint.
+pub struct Poller(ImportClient<NodeChannel>);
+
+impl Poller {
+    #[must_use]
+    pub fn new(voter: &Endpoint) -> Self {
+        let channel = NodeChannel::with_connector(Connector::for_transfer(voter, MAX_MESSAGE_BYTES as u64), None);
+        Self(ImportClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES))
+    }
+
+    pub async fn poll(&mut self, node_id: BrokerId, answer: Option<Answer>) -> Result<Option<Question>, CallError> {
+        let request = PollRequest { node_id: node_id.value(), answer };
+        Ok(unary(POLL_TIMEOUT, request, |request| self.0.poll(request)).await?.question)
+    }
+}
+
+struct Service<H>(Arc<H>);
 
 #[tonic::async_trait]
-impl Import for Service {
+impl<H: Handler> Import for Service<H> {
     async fn announce(&self, request: Request<Announcement>) -> Result<Response<AnnounceResponse>, Status> {
-        (self.0)(request.into_inner());
+        self.0.announce(request.into_inner());
         Ok(Response::new(AnnounceResponse {}))
+    }
+
+    async fn poll(&self, request: Request<PollRequest>) -> Result<Response<PollResponse>, Status> {
+        let PollRequest { node_id, answer } = request.into_inner();
+        Ok(Response::new(PollResponse { question: self.0.poll(BrokerId(node_id), answer).await }))
     }
 }
 

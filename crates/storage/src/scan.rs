@@ -1,5 +1,6 @@
 //! Iterates over the batches of a segment file by their headers.
 
+use bytes::Bytes;
 use vltava_protocol::batch::{BatchHeader, HEADER_SIZE};
 use vltava_types::Offset;
 
@@ -112,6 +113,11 @@ impl<'a> Scan<'a> {
             position += count as u64;
         }
         Ok(crc == batch.header.crc || vltava_types::mutation::is_off("recovery-crc"))
+    }
+
+    /// Check the CRC first, because a corrupt length may exceed the memory.
+    pub fn copy(&mut self, batch: &ScannedBatch) -> Result<Bytes, StorageError> {
+        self.bytes(batch.position, batch.header.size(), self.read_ahead).map(Bytes::copy_from_slice)
     }
 
     /// Reads `count` bytes at `position`. They must lie before the end.

@@ -35,6 +35,8 @@ use sender::Sender;
 use sources::Sources;
 use unsent::Unsent;
 
+const TRUST_OFFSETS: &str = "vltava.redrive.trust.offsets";
+
 /// A run names no more of the dead letters that it cannot send.
 const MAX_NAMED_FAILURES: u64 = 100;
 
@@ -63,14 +65,6 @@ pub struct Request {
     pub allows_compacted: bool,
 }
 
-/// What [`run_with`] takes besides a [`Request`].
-#[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
-pub struct Options {
-    /// Whether to send a record that is newer than its dead letter, if that has neither a copy nor a topic id.
-    pub allows_newer: bool,
-}
-
 /// A run that fails may have sent some dead letters.
 pub struct Redriven {
     /// Of the committed transactions, by source partition. `None` stands for dead letters that name none.
@@ -80,7 +74,6 @@ pub struct Redriven {
 
 struct Redrive<'a> {
     request: &'a Request,
-    options: Options,
     clients: &'a Clients,
     admin: Admin,
     /// `None` in a dry run.
@@ -93,6 +86,8 @@ struct Redrive<'a> {
     failures: u64,
     /// Those of the request that have matched no dead letter so far.
     unused_skips: BTreeSet<(i32, i64)>,
+    /// The value of [`TRUST_OFFSETS`].
+    trusts_offsets: bool,
     has_named_unverified: bool,
     counts: BTreeMap<Option<Partition>, Counts>,
 }
@@ -120,21 +115,8 @@ pub async fn run(
     stop: impl Future<Output = ()>,
     notices: &mut dyn Notices,
 ) -> Redriven {
-    run_with(admin, clients, request, Options::default(), stop, notices).await
-}
-
-/// Like [`run`].
-pub async fn run_with(
-    admin: Admin,
-    clients: &Clients,
-    request: &Request,
-    options: Options,
-    stop: impl Future<Output = ()>,
-    notices: &mut dyn Notices,
-) -> Redriven {
     let mut redrive = Redrive {
         request,
-        options,
         clients,
         admin,
         sender: None,
@@ -143,6 +125,7 @@ pub async fn run_with(
         next_send: Instant::now(),
         failures: 0,
         unused_skips: request.skip.iter().copied().collect(),
+        trusts_offsets: false,
         has_named_unverified: false,
         counts: BTreeMap::new(),
     };
@@ -169,6 +152,7 @@ impl Redrive<'_> {
                  prevents that"
         ))?;
         }
+        self.trusts_offsets = configs.get(TRUST_OFFSETS).is_none_or(|it| !it.trim().eq_ignore_ascii_case("false"));
         self.destinations.check_request(&mut self.admin, topic).await?;
         self.send_all(topic, notices).await?;
         for (partition, offset) in &self.unused_skips {
@@ -279,11 +263,18 @@ impl Redrive<'_> {
                 Verdict::Duplicate
             } else if self.unused_skips.remove(&(letter.record.partition, offset)) {
                 Verdict::Skip
+            } else if letter.source.is_some() && letter.is_unverifiable() && !self.trusts_offsets {
+                let cause = format!(
+                    "Apache Kafka wrote it with only an offset, which has another record if the topic was recreated. If \
+                     it was not, run `vltava configs set group {} {TRUST_OFFSETS}=true`",
+                    self.request.queue
+                );
+                self.fail(&letter, &cause, notices)?
             } else {
                 let restored = self.restore(&letter).await;
                 match restored.with_context(|| format!("stopped at dead letter {}", letter.name()))? {
                     // In a recreated topic, an equal dead letter names a newer record.
-                    Ok(_) if earlier.is_some_and(|earlier| self.sources.had_record_at(&letter, earlier)) => {
+                    Ok(_) if earlier.is_some_and(|earlier| !self.sources.has_record_since(&letter, earlier)) => {
                         Verdict::Duplicate
                     }
                     Ok(record) => Verdict::Send(record),
@@ -305,7 +296,7 @@ impl Redrive<'_> {
 
     /// The inner error says why the record cannot be sent.
     async fn restore(&mut self, letter: &Letter<'_>) -> anyhow::Result<Result<ProducerRecord, String>> {
-        let Self { admin, sources, destinations, request, options, .. } = self;
+        let Self { admin, sources, destinations, request, .. } = self;
         let Some((partition @ (topic, _), offset)) = &letter.source else {
             return Ok(Err("its headers do not name a record".to_owned()));
         };
@@ -324,7 +315,7 @@ impl Redrive<'_> {
                 return Ok(Err(cause));
             }
         }
-        let restored = sources.restore(admin, letter, partition, *offset, options.allows_newer).await?;
+        let restored = sources.restore(admin, letter, partition, *offset).await?;
         Ok(restored.map(|record| match other_topic {
             Some(to) => ProducerRecord { topic: to.clone(), partition: None, ..record },
             None => record,

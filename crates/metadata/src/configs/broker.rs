@@ -549,7 +549,7 @@ const GENERAL: &[ConfigDef] = &[
         .doc("Whether a start takes over directories of a stopped Apache Kafka node. Otherwise it refuses them."),
     list("vltava.import.leave.behind", "", Low)
         .honoured()
-        .doc("What an import goes on without, of queues, tiered-segments, delegation-tokens and missing-records."),
+        .doc("What an import goes on without, of queues, tiered-segments, delegation-tokens, missing-records and replica-differences."),
     list("vltava.import.lost.nodes", "", Low)
         .honoured()
         .doc("The ids of Kafka's nodes whose disks are gone for good, so that an import does not wait for them."),

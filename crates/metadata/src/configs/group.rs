@@ -92,6 +92,9 @@ pub(super) const TABLE: &[ConfigDef] = &[
     long("streams.acceptable.recovery.lag", "10000", Medium).at_least(0).internal(),
     int("streams.num.warmup.replicas", "2", Medium).at_least(0).internal(),
     int("streams.task.offset.interval.ms", "60000", Medium).at_least(1).internal(),
+    boolean("vltava.redrive.trust.offsets", "true", Low)
+        .honoured()
+        .doc("Whether a redrive sends the record at an offset that Apache Kafka's dead letter names without a copy."),
     int("vltava.share.redelivery.backoff.ms", "0", Medium)
         .at_least(0)
         .honoured()

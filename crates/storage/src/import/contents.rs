@@ -1,12 +1,14 @@
-//! Examines a directory of Kafka without changing it. It reads only the ends of each segment.
+//! Examines a directory of Kafka without changing it. That reads only the ends of each segment.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 use std::path::{Path, PathBuf};
 
+use bytes::Bytes;
 use vltava_host::fs::{self, FileExt as _};
 use vltava_protocol::batch::{BatchError, BatchHeader, HEADER_SIZE};
-use vltava_types::Offset;
+use vltava_replication::EpochCache;
+use vltava_types::{Offset, TopicId};
 
 use super::{FUTURE_SUFFIX, KafkaDirectory, list};
 use crate::epoch_checkpoint::EpochCheckpoint;
@@ -15,6 +17,7 @@ use crate::log_dir::{
     CLEAN_SHUTDOWN_FILE, CLEANER_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LOG_START_CHECKPOINT,
     RECOVERY_POINT_CHECKPOINT, numbered_file, strip_unique_suffix,
 };
+use crate::scan::Scan;
 use crate::segment::{DELETED_SUFFIX, LOG_SUFFIX, OFFSET_INDEX_SUFFIX, SWAP_SUFFIX, Segment, TIME_INDEX_SUFFIX};
 use crate::{
     METADATA_TOPIC_DIRECTORY, MetaProperties, OffsetCheckpoint, PartitionName, StorageError, partition_metadata,
@@ -58,7 +61,9 @@ pub struct Contents {
 #[non_exhaustive]
 pub struct KafkaLog {
     pub partition: PartitionName,
+    pub topic_id: TopicId,
     pub directory: PathBuf,
+    pub epochs: EpochCache,
     /// By base offset, each segment's file and its size. Never empty.
     pub segments: BTreeMap<Offset, (PathBuf, u64)>,
     pub(super) log_start_offset: Offset,
@@ -72,7 +77,7 @@ pub struct KafkaLog {
     pub(super) cleaned_below: Option<Offset>,
 }
 
-/// Offsets that a log lacks, although nothing shows that Kafka has removed them.
+/// Offsets that a log lacks, although they were not deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Gap {
@@ -87,6 +92,8 @@ pub enum GapKind {
     LateStart,
     /// The replica may have copied a compacted log, or its cleaner may have been interrupted.
     BetweenSegments,
+    /// Below the cleaner's checkpoint. Only another replica can show that it is a lost segment.
+    Cleaned,
 }
 
 impl KafkaDirectory {
@@ -119,11 +126,11 @@ impl KafkaDirectory {
             }
             let LogFiles { segments, deleted, indexed } = LogFiles::of(directory)?;
             // Kafka writes the id before the first record.
-            let has_topic_id = partition_metadata::read(directory)?.is_some();
-            if !has_topic_id && segments.values().any(|(_, bytes)| *bytes > 0) {
+            let topic_id = partition_metadata::read(directory)?;
+            if topic_id.is_none() && segments.values().any(|(_, bytes)| *bytes > 0) {
                 return Err(ImportError::NoTopicId(directory.clone()));
             }
-            let Some(&first) = segments.keys().next().filter(|_| has_topic_id) else { continue };
+            let Some((&first, topic_id)) = segments.keys().next().zip(topic_id) else { continue };
             // Kafka omits one that is the first segment's base offset.
             let log_start_offset = starts.get(&partition).unwrap_or_default().max(first);
             // Kafka moves the first epoch's start along with the log start. Either file may lag after a crash.
@@ -139,6 +146,8 @@ impl KafkaDirectory {
                 high_watermark: high_watermarks.get(&partition).unwrap_or_default(),
                 cleaned_below: cleaned.get(&partition),
                 partition,
+                topic_id,
+                epochs,
                 directory: directory.clone(),
                 segments,
             });
@@ -150,7 +159,7 @@ impl KafkaDirectory {
 
 impl KafkaLog {
     /// A tiered log may start before its first local segment.
-    pub fn unexplained_gaps(&self, is_tiered: bool) -> Result<Vec<Gap>, StorageError> {
+    pub fn gaps(&self, is_tiered: bool) -> Result<Vec<Gap>, StorageError> {
         let has_orphan = |offsets: &Range<Offset>| self.orphans.range(offsets.clone()).next().is_some();
         let mut found = vec![];
         if let Some(offsets) =
@@ -159,18 +168,40 @@ impl KafkaLog {
             let kind = if self.is_clean || has_orphan(&offsets) { GapKind::LostSegment } else { GapKind::LateStart };
             found.push(Gap { offsets, kind });
         }
-        for offsets in self.gaps()?.into_iter().filter(|gap| self.log_start_offset < gap.end) {
-            if has_orphan(&offsets) {
-                found.push(Gap { offsets, kind: GapKind::LostSegment });
+        for offsets in self.gaps_between_segments()?.into_iter().filter(|gap| self.log_start_offset < gap.end) {
+            let kind = if has_orphan(&offsets) {
+                GapKind::LostSegment
             } else if self.cleaned_below < Some(offsets.end) {
-                found.push(Gap { offsets, kind: GapKind::BetweenSegments });
-            }
+                GapKind::BetweenSegments
+            } else {
+                GapKind::Cleaned
+            };
+            found.push(Gap { offsets: offsets.start.max(self.log_start_offset)..offsets.end, kind });
         }
         Ok(found)
     }
 
+    /// Visits the batches from the segment with `offset` on. Corrupt ones are left to recovery.
+    pub fn read(
+        &self,
+        offset: Offset,
+        mut visit: impl FnMut(&BatchHeader, &Bytes) -> ControlFlow<()>,
+    ) -> Result<(), StorageError> {
+        let first = self.segments.range(..=offset).next_back().map_or(offset, |(base_offset, _)| *base_offset);
+        for (&base_offset, _) in self.segments.range(first..) {
+            let segment = Segment::for_reading(&self.directory, base_offset)?;
+            let mut scan = segment.scan(0, segment.size(), Scan::LONG);
+            while let Some(batch) = none_if_corrupt(scan.next())? {
+                if scan.crc_is_valid(&batch)? && visit(&batch.header, &scan.copy(&batch)?).is_break() {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// The offsets between one segment's last batch and the next segment. A corrupt segment is left to recovery.
-    pub(super) fn gaps(&self) -> Result<Vec<Range<Offset>>, StorageError> {
+    pub(super) fn gaps_between_segments(&self) -> Result<Vec<Range<Offset>>, StorageError> {
         let mut gaps = vec![];
         for (&base_offset, &next) in self.segments.keys().zip(self.segments.keys().skip(1)) {
             let segment = Segment::for_reading(&self.directory, base_offset)?;

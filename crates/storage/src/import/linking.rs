@@ -2,7 +2,7 @@
 //!
 //! The result needs no special case in recovery. Kafka's cleaner leaves gaps between segments, where Vltava's keeps an
 //! empty batch, and where recovery would see lost records. So each gap gets a segment with such a batch. The caller
-//! has reported those that may be lost records ([`KafkaLog::unexplained_gaps`]).
+//! has reported those that may be lost records ([`KafkaLog::gaps`]).
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -10,10 +10,10 @@ use std::path::Path;
 
 use vltava_host::fs;
 use vltava_protocol::batch::{BatchBuilder, BatchHeader, empty_batch};
+use vltava_replication::EpochCache;
 use vltava_types::{BrokerEpoch, LeaderEpoch, Offset, TimestampMs};
 
 use super::{KafkaDirectory, KafkaLog, Stage, is_directory, list};
-use crate::epoch_checkpoint::{self, EpochCheckpoint};
 use crate::error::AtPath;
 use crate::import::ImportError;
 use crate::log_dir::{
@@ -22,7 +22,7 @@ use crate::log_dir::{
 };
 use crate::segment::{LOG_SUFFIX, OFFSET_INDEX_SUFFIX, SNAPSHOT_SUFFIX, TIME_INDEX_SUFFIX, file_path};
 use crate::transaction_index::{TRANSACTION_INDEX_SUFFIX, TransactionIndexFiles};
-use crate::{MetaProperties, OffsetCheckpoint, StorageError, partition_metadata};
+use crate::{MetaProperties, OffsetCheckpoint, StorageError, epoch_checkpoint, partition_metadata};
 
 /// What Kafka's metadata says about a node's logs.
 pub struct LinkPlan<'a> {
@@ -114,14 +114,13 @@ fn link_log(log: &KafkaLog, target: &Path, is_clean: bool) -> Result<(), Storage
             }
         }
     }
-    log.gaps()?.into_iter().try_for_each(|gap| fill_gap(target, gap))
+    log.gaps_between_segments()?.into_iter().try_for_each(|gap| fill_gap(target, &log.epochs, gap))
 }
 
 /// Writes segments without records that cover these offsets. One covers as many as its indexes can count.
-fn fill_gap(directory: &Path, mut gap: Range<Offset>) -> Result<(), StorageError> {
+fn fill_gap(directory: &Path, epochs: &EpochCache, mut gap: Range<Offset>) -> Result<(), StorageError> {
     while gap.start < gap.end {
         let last_offset = gap.end.min(gap.start.plus(i32::MAX.into())).plus(-1);
-        let epochs = EpochCheckpoint::new(directory).read()?.unwrap_or_default();
         let epoch = epochs.epoch_of(last_offset).or(epochs.entries().first().map(|first| first.epoch));
         let mut batch = BatchBuilder::new().base_offset(last_offset).leader_epoch(epoch.unwrap_or(LeaderEpoch::NONE));
         batch.append(TimestampMs::NONE, None, None, &[]);

@@ -75,9 +75,12 @@ async fn recovery_truncation_and_appends_leave_kafkas_files_unchanged() {
 
 #[test]
 fn a_gap_is_explained_by_the_cleaners_checkpoint_or_the_log_start_offset() {
-    for (checkpoint, offset, expected) in
-        [("other", 6, "4..6"), ("cleaner-offset", 6, ""), ("cleaner-offset", 4, "4..6"), ("log-start-offset", 6, "")]
-    {
+    for (checkpoint, offset, expected) in [
+        ("other", 6, "4..6"),
+        ("cleaner-offset", 6, "4..6c"),
+        ("cleaner-offset", 4, "4..6"),
+        ("log-start-offset", 6, ""),
+    ] {
         let root = tempfile::tempdir().expect("a temporary directory");
         write_kafka(root.path(), &[(2, &[2]), (6, &[6]), (8, &[])], true);
         let text = format!("0\n1\norders 0 {offset}\n");
@@ -88,21 +91,25 @@ fn a_gap_is_explained_by_the_cleaners_checkpoint_or_the_log_start_offset() {
     }
 }
 
-/// An exclamation mark follows those of a lost segment.
+/// An exclamation mark follows those of a lost segment, and a `c` the cleaned ones.
 fn gaps(root: &Path, is_tiered: bool) -> String {
     let contents = KafkaDirectory::new(root, true).expect("readable").examine().expect("examined");
-    let gaps = contents.logs[0].unexplained_gaps(is_tiered).expect("readable");
-    let mark = |gap: &Gap| if gap.kind == GapKind::LostSegment { "!" } else { "" };
+    let gaps = contents.logs[0].gaps(is_tiered).expect("readable");
+    let mark = |gap: &Gap| match gap.kind {
+        GapKind::LostSegment => "!",
+        GapKind::Cleaned => "c",
+        GapKind::LateStart | GapKind::BetweenSegments => "",
+    };
     Vec::from_iter(gaps.iter().map(|gap| format!("{}..{}{}", gap.offsets.start, gap.offsets.end, mark(gap)))).join(" ")
 }
 
 #[test]
 fn leftover_files_tell_a_compacted_segment_from_a_lost_one() {
     for (cleaned_below, files, expected) in [
-        (12, &[][..], ""),
-        (12, &[(8, "index")], "8..12!"),
-        (12, &[(8, "timeindex"), (8, "log.deleted")], ""),
-        (6, &[], "8..12"),
+        (12, &[][..], "2..6c 8..12c"),
+        (12, &[(8, "index")], "2..6c 8..12!"),
+        (12, &[(8, "timeindex"), (8, "log.deleted")], "2..6c 8..12c"),
+        (6, &[], "2..6c 8..12"),
         (0, &[(8, "index")], "2..6 8..12!"),
     ] {
         let root = tempfile::tempdir().expect("a temporary directory");

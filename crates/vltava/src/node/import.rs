@@ -1,13 +1,16 @@
 //! Takes over the directories of a stopped Apache Kafka node before the node starts (ADR 31).
 //!
 //! 1. The node locks and examines its directories. A refusal up to here changes nothing.
-//! 2. It reports to the voters. Once all nodes have, the voter with the most recent metadata log converts that log.
-//! 3. That voter links its logs and starts as the only voter of a recovered quorum.
+//! 2. It reports to the voters. Once all nodes have, the voter with the most recent metadata log compares the replicas
+//!    of compacted topics.
+//! 3. That voter converts its metadata log, links its logs and starts as the only voter of a recovered quorum.
 //! 4. The other nodes see it run. They link their logs, and join with empty metadata logs.
 //!
 //! The metadata directory is completed last. Until then, each start repeats these steps.
 
+mod comparison;
 mod examination;
+mod questions;
 mod rendezvous;
 
 use std::collections::BTreeSet;
@@ -38,8 +41,10 @@ pub async fn run_if_requested(config: &BrokerConfig) -> anyhow::Result<()> {
     let Some((examination, security, _locks)) = task::blocking(move || prepare(config)).await? else { return Ok(()) };
     let examination = Arc::new(examination);
     let rendezvous = Rendezvous::open(&examination, &security).await?;
-    let min_insync_replicas = rendezvous.wait(&examination).await;
-    let outcome = task::blocking(move || take_over(&examination, min_insync_replicas)).await;
+    let outcome = match rendezvous.wait(&examination).await {
+        Ok(min_insync_replicas) => task::blocking(move || take_over(&examination, min_insync_replicas)).await,
+        Err(error) => Err(error),
+    };
     rendezvous.close().await;
     outcome
 }

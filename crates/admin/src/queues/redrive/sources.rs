@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use bytes::Bytes;
 use tokio::time::{sleep, timeout};
-use vltava_client::admin::Partition;
+use vltava_client::admin::{ConfigResourceType, Partition};
 use vltava_client::{Admin, ClientError, Fetched, Offset, ProducerRecord, RecordHeader};
 use vltava_protocol::batch::Record;
 use vltava_types::{ErrorCode, TimestampMs, TopicId};
@@ -14,15 +14,18 @@ use vltava_types::{ErrorCode, TimestampMs, TopicId};
 use super::letter::Letter;
 use crate::failures::is_denied;
 use crate::lookup::find_topic;
+use crate::queues::settings::describe;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// How far a producer's clock may be ahead of the broker's.
+/// How far two clocks usually differ at most.
 const CLOCK_SKEW_MS: i64 = 5000;
 
 #[derive(Default)]
 pub struct Sources {
     topics: BTreeMap<String, Option<(TopicId, usize)>>,
+    /// By topic, the results of [`Self::max_lead_ms`].
+    max_leads_ms: BTreeMap<String, i64>,
     /// The last fetch and its first offset. Dead letters often come in runs.
     cached: Option<(Partition, Offset, Fetched)>,
 }
@@ -56,19 +59,19 @@ impl Sources {
         letter: &Letter<'_>,
         partition: &Partition,
         offset: Offset,
-        allows_newer: bool,
     ) -> anyhow::Result<Result<ProducerRecord, String>> {
         let (topic, index) = partition;
         let is_recreated = |id: &str| self.topics[topic].is_some_and(|(current, _)| current.0.to_string() != id);
         if !letter.is_copy && letter.topic_id.is_some_and(is_recreated) {
             return Ok(Err(format!("it has no copy, and its record was in an earlier topic named {topic}")));
         }
+        let max_lead_ms = if letter.is_unverifiable() { self.max_lead_ms(admin, topic).await? } else { i64::MAX };
         let source = if letter.is_copy { None } else { self.read(admin, partition, offset).await? };
         let (dead, has_copy) = (letter.record, letter.has_copy());
         // Without a topic id, only the contents or the time can show that the topic was recreated.
         let is_another = |record: &Record| match has_copy {
             true => (&record.key, &record.value) != (&dead.key, &dead.value),
-            false => is_newer(record, dead.timestamp) && !allows_newer,
+            false => is_newer(record, TimestampMs(dead.timestamp.0.saturating_add(max_lead_ms))),
         };
         let (key, value, headers) = match (source, dead) {
             (Some(record), _) if letter.topic_id.is_some() || !is_another(record) => {
@@ -77,8 +80,7 @@ impl Sources {
             (_, copy) if has_copy => (&copy.key, &copy.value, letter.own_headers),
             (Some(_), _) => {
                 return Ok(Err(format!(
-                    "it has no copy, and is older than offset {offset} of {topic}-{index}. Either the topic was recreated, \
-                     or its producer's clock was ahead; in that case add --allow-newer"
+                    "it has no copy, and is older than offset {offset} of {topic}-{index}, so that topic was recreated"
                 )));
             }
             (None, _) => return Ok(Err(format!("it has no copy, and {topic}-{index} no longer has offset {offset}"))),
@@ -90,10 +92,23 @@ impl Sources {
         Ok(Ok(ProducerRecord { topic: topic.clone(), partition: Some(*index), timestamp: None, key, value, headers }))
     }
 
-    /// Whether the record that was just restored for this dead letter already existed at `time`.
-    pub fn had_record_at(&self, letter: &Letter<'_>, time: TimestampMs) -> bool {
+    /// Whether the record that was just restored for this dead letter was written between `earlier` and that dead letter.
+    pub fn has_record_since(&self, letter: &Letter<'_>, earlier: TimestampMs) -> bool {
         let record = letter.source.as_ref().and_then(|(_, offset)| self.cached_record(*offset));
-        record.is_some_and(|record| !is_newer(record, time))
+        record.is_some_and(|record| is_newer(record, earlier) && !is_newer(record, letter.record.timestamp))
+    }
+
+    /// How far the topic lets a record's timestamp be ahead of the broker's clock. Unlimited if the user may not know.
+    async fn max_lead_ms(&mut self, admin: &mut Admin, topic: &str) -> anyhow::Result<i64> {
+        if !self.max_leads_ms.contains_key(topic) {
+            let configs = match describe(admin, ConfigResourceType::Topic, topic).await {
+                Err(error) if is_denied(&error) => BTreeMap::new(),
+                described => described?,
+            };
+            let limit = configs.get("message.timestamp.after.max.ms").and_then(|limit| limit.trim().parse().ok());
+            self.max_leads_ms.insert(topic.to_owned(), limit.unwrap_or(i64::MAX));
+        }
+        Ok(self.max_leads_ms[topic])
     }
 
     fn cached_record(&self, offset: Offset) -> Option<&Record> {

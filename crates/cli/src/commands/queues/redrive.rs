@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 
 use clap::Args;
 use serde_json::json;
-use vltava_admin::queues::redrive::{self, Clients, Options, Redriven, Request};
+use vltava_admin::queues::redrive::{self, Clients, Redriven, Request};
 use vltava_client::Security;
 
 use super::Queue;
@@ -49,9 +49,6 @@ pub struct Arguments {
     /// Send to compacted topics too, where old values replace newer ones and deleted keys return.
     #[arg(long)]
     allow_compacted: bool,
-    /// Send a record that is newer than Apache Kafka's dead letter for it. In a recreated topic, it is another record.
-    #[arg(long)]
-    allow_newer: bool,
 }
 
 pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
@@ -73,11 +70,8 @@ pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
         allowed_topics,
         allows_compacted,
     };
-    let mut options = Options::default();
-    options.allows_newer = arguments.allow_newer;
     let mut signals = Signals::new()?;
-    let Redriven { counts, outcome } =
-        redrive::run_with(admin, &clients, &request, options, signals.next(), console).await;
+    let Redriven { counts, outcome } = redrive::run(admin, &clients, &request, signals.next(), console).await;
     if outcome.is_err() && counts.is_empty() {
         return outcome;
     }

@@ -104,4 +104,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .at_least(1)
         .honoured()
         .doc("How long a member of a share group may go without a heartbeat."),
+    boolean("group.vltava.redrive.trust.offsets", "true", Low).cluster_wide().honoured().doc(
+        "The default of the group config vltava.redrive.trust.offsets. An import from Apache Kafka sets it to false.",
+    ),
 ];

@@ -7,10 +7,11 @@ use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use vltava_broker::config::{BrokerConfig, HostPort};
 use vltava_host::fs;
+use vltava_kraft::comparison::Gaps;
 use vltava_kraft::{Adjustment, Converted, InternalLog, KafkaMetadata, LogEnd, Options, Replay, Unsupported};
 use vltava_storage::import::{Contents, Gap, GapKind, KafkaDirectory, KafkaLock, Stage};
 use vltava_storage::{METADATA_TOPIC_DIRECTORY, Survey};
-use vltava_types::BrokerId;
+use vltava_types::{BrokerId, TopicPartition};
 
 use super::{REFUSED, explain_lock};
 
@@ -27,6 +28,8 @@ pub struct Examination {
     pub metadata: KafkaMetadata,
     /// What this node's partitions add to the refusals and adjustments of the metadata.
     pub local: Converted,
+    /// The gaps that pass for the cleaner's, unless another replica shows otherwise.
+    pub(super) compaction_gaps: BTreeMap<TopicPartition, Gaps>,
     pub(super) options: Options,
     pub(super) lost: BTreeSet<BrokerId>,
 }
@@ -56,12 +59,20 @@ impl Examination {
             left_behind: left_behind.context("vltava.import.leave.behind is invalid")?,
             min_insync_replicas: if config.roles.broker { config.replication.min_insync_replicas } else { 0 },
         };
-        let mut local = Converted::default();
+        let (mut local, mut compaction_gaps) = (Converted::default(), BTreeMap::new());
         for log in contents.iter().flat_map(|contents| &contents.logs) {
             let topic = &log.partition.topic;
             if !vltava_kraft::is_left_out(topic) {
-                for gap in log.unexplained_gaps(metadata.is_tiered(topic))? {
-                    report_gap(&log.directory, &gap, is_compacted(&config, &metadata, topic), &options, &mut local);
+                let (is_compacted, mut offsets) = (is_compacted(&config, &metadata, topic), vec![]);
+                for gap in log.gaps(metadata.is_tiered(topic))? {
+                    report_gap(&log.directory, &gap, is_compacted, &options, &mut local);
+                    if gap.kind == GapKind::Cleaned || (gap.kind == GapKind::BetweenSegments && is_compacted) {
+                        offsets.push(gap.offsets);
+                    }
+                }
+                if !offsets.is_empty() {
+                    let id = TopicPartition { topic_id: log.topic_id, partition: log.partition.partition };
+                    compaction_gaps.insert(id, Gaps { offsets, epochs: log.epochs.clone() });
                 }
             }
             let Some(mut internal) = InternalLog::of(topic) else { continue };
@@ -70,7 +81,7 @@ impl Examination {
             }
             internal.finish(&log.partition.to_string(), &options, &mut local);
         }
-        Ok(Self { config, directories, contents, metadata, local, options, lost })
+        Ok(Self { config, directories, contents, metadata, local, compaction_gaps, options, lost })
     }
 
     /// The image of this node's copy of the metadata. `min_insync_replicas` is the highest of the other brokers.
@@ -105,6 +116,7 @@ fn report_gap(directory: &Path, gap: &Gap, is_compacted: bool, options: &Options
     const REMEDY: &str = "replace that directory with a copy from an in-sync replica or a backup";
     let lack = format!("{} lacks offsets {} to {}", directory.display(), gap.offsets.start, gap.offsets.end.plus(-1));
     let cause = match gap.kind {
+        GapKind::Cleaned => return,
         GapKind::LostSegment => "A segment is lost",
         GapKind::BetweenSegments if !is_compacted => {
             "That is harmless if the topic was once compacted. Otherwise a segment is lost"

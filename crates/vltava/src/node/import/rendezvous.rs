@@ -1,25 +1,28 @@
-//! Exchanges the reports by which the nodes of an import choose the metadata log (see [`vltava_kraft::founder`]).
+//! Exchanges the reports by which the nodes of an import choose the metadata log (see [`vltava_kraft::founder`]),
+//! and then the questions by which the chosen voter compares the replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use vltava_broker::controller_listener::ControllerClients;
 use vltava_broker::security::Security;
 use vltava_host::task::{self, JoinHandle};
 use vltava_kraft::LogEnd;
 use vltava_kraft::founder::{self, Report};
 use vltava_metadata::Endpoint;
-use vltava_peer::import::{self, Announcement};
+use vltava_peer::import::{self, Announcement, Answer, Poller, Question};
 use vltava_peer::server::{self, Acceptor, Routes};
 use vltava_peer::{Plane, client};
 use vltava_quorum::recovery::has_recovered_node;
 use vltava_types::BrokerId;
 
-use super::Examination;
+use super::questions::Questions;
+use super::{Examination, comparison};
 use crate::node::{listen_for_nodes, voter_endpoint};
 
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -35,46 +38,83 @@ const MAX_REPORTS: usize = 10_000;
 pub(super) struct Rendezvous {
     own: Report,
     voters: BTreeSet<Endpoint>,
-    received: Arc<Mutex<BTreeMap<BrokerId, (Instant, Report)>>>,
-    /// They listen and report.
+    inbox: Arc<Inbox>,
+    /// They listen, report and answer.
     tasks: Vec<JoinHandle<()>>,
 }
 
+/// What a voter shares with its listener.
+#[derive(Default)]
+struct Inbox {
+    reports: Mutex<BTreeMap<BrokerId, (Instant, Report)>>,
+    questions: Questions,
+}
+
+impl import::Handler for Inbox {
+    fn announce(&self, announcement: Announcement) {
+        let ((node_id, report), mut reports) = (from_wire(announcement), self.reports.lock());
+        if reports.len() < MAX_REPORTS || reports.contains_key(&node_id) {
+            reports.insert(node_id, (Instant::now(), report));
+        }
+    }
+
+    async fn poll(&self, node_id: BrokerId, answer: Option<Answer>) -> Option<Question> {
+        self.questions.poll(node_id, answer).await
+    }
+}
+
 impl Rendezvous {
-    pub async fn open(examination: &Examination, security: &Security) -> anyhow::Result<Self> {
-        let Examination { config, metadata, options, lost, .. } = examination;
+    pub async fn open(examination: &Arc<Examination>, security: &Security) -> anyhow::Result<Self> {
+        let Examination { config, metadata, options, lost, .. } = &**examination;
         let (cluster_id, min_insync_replicas) = (options.cluster_id.clone(), options.min_insync_replicas);
         let own = Report { cluster_id, log_end: metadata.end(), min_insync_replicas, lost: lost.clone() };
         let (recorded, configured) = (examination.voters(), &config.quorum);
         let addresses = recorded.values().chain(configured.voters.values()).chain(&configured.bootstrap_servers);
         let voters = BTreeSet::from_iter(addresses.map(|address| voter_endpoint(config, address)));
-        let received = Arc::<Mutex<BTreeMap<_, _>>>::default();
-        let mut tasks = vec![];
+        let (inbox, mut tasks) = (Arc::<Inbox>::default(), vec![]);
         if config.roles.controller {
-            let received = Arc::clone(&received);
-            let handler = Arc::new(move |announcement| {
-                let ((node_id, report), mut received) = (from_wire(announcement), received.lock());
-                if received.len() < MAX_REPORTS || received.contains_key(&node_id) {
-                    received.insert(node_id, (Instant::now(), report));
-                }
-            });
-            let control_plane = server::serve(Plane::Control, import::add_routes(Routes::new(), handler));
+            let control_plane = server::serve(Plane::Control, import::add_routes(Routes::new(), Arc::clone(&inbox)));
             let acceptor = Acceptor::new(Some(Arc::new(control_plane)), None);
             tasks = listen_for_nodes(config, security, &acceptor, &Arc::new(ControllerClients::new(config))).await?;
         }
         let announcement = to_wire(config.node_id, &own);
         tasks.extend(voters.iter().map(|voter| task::spawn(keep_announcing(voter.clone(), announcement.clone()))));
-        Ok(Self { own, voters, received, tasks })
+        if config.roles.broker {
+            // A voter may be unable to reach its own advertised address.
+            let own_address = recorded.get(&config.node_id).map(|address| voter_endpoint(config, address));
+            let others = voters.iter().filter(|voter| !config.roles.controller || Some(*voter) != own_address.as_ref());
+            let askers = others.map(|voter| Asker::Other(Poller::new(voter))).chain([Asker::Own(Arc::clone(&inbox))]);
+            tasks.extend(askers.map(|asker| task::spawn(keep_answering(asker, Arc::clone(examination)))));
+        }
+        Ok(Self { own, voters, inbox, tasks })
     }
 
     /// Returns the brokers' highest `min.insync.replicas` if this node forms the quorum, and `None` once another has.
-    pub async fn wait(&self, examination: &Examination) -> Option<i32> {
+    pub async fn wait(&self, examination: &Examination) -> anyhow::Result<Option<i32>> {
+        if self.wait_for_reports(examination).await.is_none() {
+            return Ok(None);
+        }
+        let mut comparison = pin!(comparison::check(examination, &self.inbox.questions));
+        loop {
+            match timeout(LOG_INTERVAL, &mut comparison).await {
+                Ok(outcome) => break outcome?,
+                Err(_) => tracing::info!(
+                    "the import from Apache Kafka compares the replicas of compacted topics, and waits for brokers {}",
+                    Vec::from_iter(self.inbox.questions.unanswered_by().iter().map(ToString::to_string)).join(", ")
+                ),
+            }
+        }
+        // A node may have stopped meanwhile.
+        Ok(self.wait_for_reports(examination).await)
+    }
+
+    async fn wait_for_reports(&self, examination: &Examination) -> Option<i32> {
         let (node_id, brokers) = (examination.config.node_id, examination.metadata.hosts());
         let voters = examination.voters().into_keys().filter(|_| examination.config.roles.controller).collect();
         let mut logged = None;
         while !has_recovered_node(&self.voters, &self.own.cluster_id).await {
             let mut reports = {
-                let mut received = self.received.lock();
+                let mut received = self.inbox.reports.lock();
                 received.retain(|_, (at, _)| at.elapsed() < REPORT_LIFETIME);
                 BTreeMap::from_iter(received.iter().map(|(id, (_, report))| (*id, report.clone())))
             };
@@ -106,6 +146,32 @@ async fn keep_announcing(voter: Endpoint, announcement: Announcement) {
             tracing::debug!(host = voter.host, port = voter.port, %error, "cannot report to a voter");
         }
         sleep(INTERVAL).await;
+    }
+}
+
+enum Asker {
+    Own(Arc<Inbox>),
+    Other(Poller),
+}
+
+async fn keep_answering(mut asker: Asker, examination: Arc<Examination>) {
+    let (node_id, mut answer) = (examination.config.node_id, None);
+    loop {
+        let polled = match &mut asker {
+            Asker::Own(inbox) => Ok(inbox.questions.poll(node_id, answer.take()).await),
+            Asker::Other(poller) => poller.poll(node_id, answer.clone()).await,
+        };
+        match polled {
+            Ok(Some(question)) => {
+                let examination = Arc::clone(&examination);
+                answer = Some(task::blocking(move || comparison::answer(&examination, question)).await);
+            }
+            Ok(None) => answer = None,
+            Err(error) => {
+                tracing::debug!(%error, "cannot fetch a voter's questions");
+                sleep(INTERVAL).await;
+            }
+        }
     }
 }
 
