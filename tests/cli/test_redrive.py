@@ -85,33 +85,20 @@ def test_a_dead_letter_without_a_copy_is_not_read_from_a_recreated_topic(address
 
 def test_kafkas_dead_letters_do_not_stand_for_the_records_of_a_recreated_topic(address):
     queue, kafkas = Queue(address, "imported").create(), {"vltava.copied": "false"}
-    old = [letter(queue, 0, "copy", **kafkas), letter(queue, 1, None, **kafkas)]
-    queue.produce([it | {"timestamp": int(time.time() * 1000) - 7_200_000} for it in old], "dlq.imported")
-    queue.shell.run("produce imported new new")
-    assert "0:1: it has no copy, and is older than offset 1" in queue.shell.run("queues redrive imported", 1).stderr
-    assert values(queue) == ["new", "new", "copy"]
-    # Now the record's producer may have had a clock that was two hours ahead.
-    queue.shell.run("configs set topic imported message.timestamp.after.max.ms=10000000")
-    assert "such as 0:1, name only an offset" in queue.shell.run("queues redrive imported --dry-run").stderr
     queue.shell.run("configs set group imported vltava.redrive.trust.offsets=false")
+    queue.produce([letter(queue, 0, "copy", **kafkas), *[letter(queue, 1, None, **kafkas)] * 2], "dlq.imported")
+    queue.shell.run("produce imported new new")
     assert "0:1: Apache Kafka wrote it with only an offset" in queue.shell.run("queues redrive imported", 1).stderr
-    queue.shell.run("configs unset group imported vltava.redrive.trust.offsets")
-    assert redrive(queue) == {"sent": 1}
+    assert values(queue) == ["new", "new", "copy"]
+    assert redrive(queue, code=1) == {"failed": 2}, "each may name another record"
 
 
-def test_kafkas_dead_letter_of_a_recreated_topic_is_no_duplicate_of_the_earlier_topics(address):
-    queue, now = Queue(address, "again").create(), int(time.time() * 1000)
-    queue.produce([{"value": "new", "timestamp": now}], "again")
-    dead = letter(queue, 0, None, **{"vltava.copied": "false"})
-    # The producer's clock is a second ahead.
-    queue.produce([dead | {"timestamp": now - age} for age in (7_200_000, 1000, 0)], "dlq.again")
-    assert redrive(queue, "--skip-failed") == {"sent": 1, "duplicates": 1, "skipped": 1}
-
-
-def test_kafkas_dead_letter_is_sent_once_if_the_producers_clock_was_ahead(address):
+def test_the_offsets_of_kafkas_dead_letters_are_trusted_by_default(address):
     queue, now = Queue(address, "ahead").create(), int(time.time() * 1000)
-    queue.produce([{"value": "early", "timestamp": now + 600_000}], "ahead")
-    queue.produce([letter(queue, 0, None, **{"vltava.copied": "false"})] * 2, "dlq.ahead")
+    queue.produce([{"value": "early", "timestamp": now + 10_000}], "ahead")
+    dead = letter(queue, 0, None, **{"vltava.copied": "false"})
+    queue.produce([dead | {"timestamp": now + delay} for delay in (0, 15_000)], "dlq.ahead")
+    assert "such as 0:0, name only an offset" in queue.shell.run("queues redrive ahead --dry-run").stderr
     assert redrive(queue) == {"sent": 1, "duplicates": 1}
 
 

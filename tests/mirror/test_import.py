@@ -454,7 +454,7 @@ def test_a_segment_that_is_lost_from_a_cleaned_log_is_told_from_compaction(new_k
     nodes = [*vltava.controllers, *vltava.brokers]
     for node in nodes:
         node.start()
-    cause = "broker 1 lacks offset 4 of table-0, where broker 2 has the last record of a key"
+    cause = "in table-0, broker 1 lacks offset 4, which broker 2 has. Compaction"
     wait_for("the refusal", lambda: any(cause in node.log_text() for node in nodes), TIMEOUT)
     vltava.destroy()
     assert checksums(kafka) == originals
@@ -464,7 +464,9 @@ def test_a_segment_that_is_lost_from_a_cleaned_log_is_told_from_compaction(new_k
     else:
         for path in files:
             Path(f"{path}-lost").rename(path)
-    assert set(values(take_over(kafka).start(), "table")) >= set(before)
+    vltava = take_over(kafka).start()
+    # Kafka's checkpoint calls the copy compacted.
+    wait_for("compaction", lambda: values(vltava, "table") == before, TIMEOUT, 0.5)
 
 
 @pytest.mark.long

@@ -1,7 +1,8 @@
 //! Tells the gaps that Kafka's cleaner has left between segments from segments that were lost.
 //!
 //! The cleaner removes a record only if its key has a later one. So the last record of a key must be in no replica's gap,
-//! unless it is a tombstone and that replica has nothing left of the key.
+//! unless it is a tombstone and that replica has nothing left of the key. Likewise, a replica that has records of a
+//! transaction must have its marker.
 
 mod search;
 #[cfg(test)]
@@ -13,7 +14,8 @@ use std::ops::Range;
 use vltava_replication::EpochCache;
 use vltava_types::{BrokerId, Offset};
 
-pub use search::{Found, KeyHash, LastRecord, MAX_KEYS, Query, Search};
+use crate::LogEnd;
+pub use search::{Found, KeyHash, LastRecord, MAX_KEYS, Marker, Query, Search};
 
 /// What one replica lacks between its segments.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,14 +24,12 @@ pub struct Gaps {
     pub epochs: EpochCache,
 }
 
-/// A key's last record, which one replica has and another lacks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Difference {
-    pub offset: Offset,
-    pub present_on: BrokerId,
-    pub missing_on: BrokerId,
-    /// Where the logs of these two end.
-    pub ends: [Offset; 2],
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Differences {
+    /// For each faulty replica, a record that the cleaner keeps, and a replica that has it.
+    pub lacks: BTreeMap<BrokerId, (Offset, BrokerId)>,
+    /// Of all replicas, unless `lacks` is empty.
+    pub ends: BTreeMap<BrokerId, LogEnd>,
 }
 
 /// Compares the replicas of one partition. `gaps` are of those that have any. `ask` runs a [`Search`] in a replica's log.
@@ -37,22 +37,25 @@ pub async fn compare<E, F: Future<Output = Result<Found, E>>>(
     replicas: &[BrokerId],
     gaps: &BTreeMap<BrokerId, Gaps>,
     ask: impl Fn(BrokerId, Query) -> F,
-) -> Result<Option<Difference>, E> {
+) -> Result<Differences, E> {
     let newest = gaps.values().map(|gaps| &gaps.epochs).max_by_key(|epochs| epochs.latest().map(|it| it.epoch));
     let base = Query { epochs: newest.cloned().unwrap_or_default(), ..Query::default() };
+    let mut differences = Differences::default();
     for &replica in replicas {
         let mut offsets = gaps_of_others(gaps, replica);
         while !offsets.is_empty() {
             let candidates = ask(replica, Query { offsets: offsets.clone(), ..base.clone() }).await?;
-            if !candidates.last.is_empty() {
+            let (keys, markers) = (Vec::from_iter(candidates.last.into_keys()), candidates.markers);
+            if !keys.is_empty() || !markers.is_empty() {
                 // The replica may be behind, so another one may have a later record.
-                let (keys, mut found) = (Vec::from_iter(candidates.last.into_keys()), BTreeMap::new());
+                let (query, mut found) = (Query { keys, markers, ..base.clone() }, BTreeMap::new());
                 for &id in replicas {
-                    found.insert(id, ask(id, Query { keys: keys.clone(), ..base.clone() }).await?);
+                    found.insert(id, ask(id, query.clone()).await?);
                 }
-                let differences = keys.iter().filter_map(|key| difference(*key, &found, gaps));
-                if let Some(first) = differences.min_by_key(|difference| difference.offset) {
-                    return Ok(Some(first));
+                query.keys.iter().for_each(|key| differences.check_key(*key, &found, gaps));
+                for (&id, found) in &found {
+                    found.markers.iter().for_each(|marker| differences.add(id, marker.offset, replica));
+                    differences.ends.insert(id, found.end);
                 }
             }
             let next = candidates.resume_at.unwrap_or(Offset(i64::MAX));
@@ -62,7 +65,24 @@ pub async fn compare<E, F: Future<Output = Result<Found, E>>>(
             });
         }
     }
-    Ok(None)
+    Ok(differences)
+}
+
+impl Differences {
+    fn check_key(&mut self, key: KeyHash, found: &BTreeMap<BrokerId, Found>, gaps: &BTreeMap<BrokerId, Gaps>) {
+        let records = found.iter().filter_map(|(id, found)| Some((found.last.get(&key)?, *id)));
+        let Some((record, present_on)) = records.max() else { return };
+        for (id, _) in gaps.iter().filter(|(_, gaps)| containing(&gaps.offsets, record.offset).is_some()) {
+            if !record.is_tombstone || found[id].last.get(&key).is_some_and(|last| !last.is_tombstone) {
+                self.add(*id, record.offset, present_on);
+            }
+        }
+    }
+
+    fn add(&mut self, missing_on: BrokerId, offset: Offset, present_on: BrokerId) {
+        let first = self.lacks.entry(missing_on).or_insert((offset, present_on));
+        *first = (offset, present_on).min(*first);
+    }
 }
 
 /// Those where the replica may have records, in order and without overlaps.
@@ -79,15 +99,6 @@ fn gaps_of_others(gaps: &BTreeMap<BrokerId, Gaps>, replica: BrokerId) -> Vec<Ran
         overlaps
     });
     ranges
-}
-
-fn difference(key: KeyHash, found: &BTreeMap<BrokerId, Found>, gaps: &BTreeMap<BrokerId, Gaps>) -> Option<Difference> {
-    let (record, present_on) = found.iter().filter_map(|(id, found)| Some((found.last.get(&key)?, *id))).max()?;
-    let has_value = |id: &BrokerId| found[id].last.get(&key).is_some_and(|last| !last.is_tombstone);
-    let lacks = |gaps: &Gaps| containing(&gaps.offsets, record.offset).is_some();
-    let (&missing_on, _) = gaps.iter().find(|(id, gaps)| lacks(gaps) && (!record.is_tombstone || has_value(id)))?;
-    let ends = [present_on, missing_on].map(|id| found[&id].end_offset);
-    Some(Difference { offset: record.offset, present_on, missing_on, ends })
 }
 
 /// The ranges are in order.

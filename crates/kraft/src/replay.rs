@@ -22,7 +22,7 @@ const SNAPSHOT_HEADER: i16 = 3;
 const SNAPSHOT_FOOTER: i16 = 4;
 const VOTERS: i16 = 6;
 
-/// The end of a metadata log. A greater one is more recent, as in an election.
+/// The end of a log. A greater one is more recent, as in an election.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogEnd {
     /// Of the last record.

@@ -15,7 +15,7 @@ use crate::{CallError, Plane};
 use messages::import_client::ImportClient;
 use messages::import_server::{Import, ImportServer};
 use messages::{AnnounceResponse, PollRequest, PollResponse};
-pub use messages::{Announcement, Answer, EpochStart, LastRecord, LogRanges, OffsetRange, Question};
+pub use messages::{Announcement, Answer, EpochStart, LastRecord, LogRanges, Marker, OffsetRange, Question};
 
 /// Enough for a million records or gaps.
 const MAX_MESSAGE_BYTES: usize = 32 << 20;

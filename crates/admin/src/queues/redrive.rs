@@ -256,14 +256,15 @@ impl Redrive<'_> {
         let mut verdicts = Vec::new();
         for record in records {
             let Some(letter) = Letter::of_group(record, &self.request.queue) else { continue };
-            let (earlier, offset) = (duplicates.check(&letter), letter.record.offset.0);
+            let (is_duplicate, offset) = (duplicates.check(&letter), letter.record.offset.0);
+            let is_distrusted = letter.is_unverifiable() && !self.trusts_offsets;
             let verdict = if !is_wanted(offset) {
                 continue;
-            } else if earlier.is_some() && !letter.is_unverifiable() {
+            } else if is_duplicate && !is_distrusted {
                 Verdict::Duplicate
             } else if self.unused_skips.remove(&(letter.record.partition, offset)) {
                 Verdict::Skip
-            } else if letter.source.is_some() && letter.is_unverifiable() && !self.trusts_offsets {
+            } else if is_distrusted {
                 let cause = format!(
                     "Apache Kafka wrote it with only an offset, which has another record if the topic was recreated. If \
                      it was not, run `vltava configs set group {} {TRUST_OFFSETS}=true`",
@@ -273,10 +274,6 @@ impl Redrive<'_> {
             } else {
                 let restored = self.restore(&letter).await;
                 match restored.with_context(|| format!("stopped at dead letter {}", letter.name()))? {
-                    // In a recreated topic, an equal dead letter names a newer record.
-                    Ok(_) if earlier.is_some_and(|earlier| !self.sources.has_record_since(&letter, earlier)) => {
-                        Verdict::Duplicate
-                    }
                     Ok(record) => Verdict::Send(record),
                     Err(cause) => self.fail(&letter, &cause, notices)?,
                 }
@@ -285,7 +282,8 @@ impl Redrive<'_> {
             if is_unverified && !std::mem::replace(&mut self.has_named_unverified, true) {
                 notices.notice(format!(
                     "warning: Apache Kafka's dead letters, such as {}, name only an offset. If their topic was deleted \
-                     and created again since, that offset has another record",
+                     and created again since, that offset has another record. The group config {TRUST_OFFSETS}=false \
+                     refuses them",
                     letter.name()
                 ))?;
             }

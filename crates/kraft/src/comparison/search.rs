@@ -1,41 +1,45 @@
-//! Finds the last committed record of some keys in one replica's batches.
+//! Finds the last committed record of some keys, and the markers of transactions, in one replica's batches.
 
 use std::collections::HashMap;
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 use ring::digest::{SHA256, digest};
-use vltava_protocol::batch::{self, BatchHeader, ControlKind};
+use vltava_protocol::batch::{self, BatchHeader, ControlKind, Record};
 use vltava_replication::EpochCache;
 use vltava_types::{Offset, ProducerId};
 
 use super::containing;
+use crate::LogEnd;
 use crate::internal_logs::MAX_BATCH_BYTES;
 
-/// A search follows no more keys at a time. They take about 50 MB.
+/// A search follows no more keys and markers at a time. They take about 50 MB.
 pub const MAX_KEYS: usize = if cfg!(test) { 3 } else { 900_000 };
 
 /// The beginning of a key's SHA-256.
 pub type KeyHash = u64;
 
-/// Has either `offsets` or `keys`.
+/// Has either `offsets`, or `keys` and `markers`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Query {
-    /// Asks for the keys whose last record is at these offsets, which are in order. The result may have other keys too.
+    /// Asks for the markers and the keys' last records at these offsets, which are in order. Other keys may be found too.
     pub offsets: Vec<Range<Offset>>,
     /// Asks for the last records of these keys.
     pub keys: Vec<KeyHash>,
-    /// The log counts only as far as it agrees with these.
+    /// Asks which of these the log lacks, although it has records of their transactions. They are in order.
+    pub markers: Vec<Marker>,
+    /// A batch is ignored if its epoch had ended by these.
     pub epochs: EpochCache,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Found {
     pub last: HashMap<KeyHash, LastRecord>,
+    pub markers: Vec<Marker>,
     /// From here on, the query's offsets had too many keys, and need another search.
     pub resume_at: Option<Offset>,
     /// Of the batches that were read. For keys, that is all of them.
-    pub end_offset: Offset,
+    pub end: LogEnd,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,21 +48,30 @@ pub struct LastRecord {
     pub is_tombstone: bool,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Marker {
+    pub offset: Offset,
+    pub producer_id: ProducerId,
+}
+
 #[derive(Debug)]
 pub struct Search {
     query: Query,
     /// `None` until the key has a committed record.
     last: HashMap<KeyHash, Option<LastRecord>>,
+    /// Each with its records of the keys in `last`.
     open_transactions: HashMap<ProducerId, HashMap<KeyHash, LastRecord>>,
-    resume_at: Option<Offset>,
-    end_offset: Offset,
+    /// How many of the query's markers are before the last batch.
+    passed_markers: usize,
+    /// Without `last`.
+    found: Found,
 }
 
 impl Search {
     #[must_use]
     pub fn new(query: Query) -> Self {
         let last = query.keys.iter().map(|key| (*key, None)).collect();
-        Self { query, last, open_transactions: HashMap::new(), resume_at: None, end_offset: Offset(0) }
+        Self { query, last, open_transactions: HashMap::new(), passed_markers: 0, found: Found::default() }
     }
 
     /// No batch that ends before this offset is needed.
@@ -69,27 +82,28 @@ impl Search {
 
     /// Takes the next batch, whose CRC is valid. Breaks if no further one is needed.
     pub fn batch(&mut self, header: &BatchHeader, bytes: &Bytes) -> ControlFlow<()> {
-        let epoch_end = self.query.epochs.end_offset_for(header.partition_leader_epoch, Offset(i64::MAX));
-        let has_diverged = epoch_end.is_some_and(|end| end.end_offset <= header.base_offset);
-        let is_beyond = self.query.offsets.last().is_none_or(|range| range.end <= header.base_offset);
-        if has_diverged || (self.last.is_empty() && (is_beyond || self.resume_at.is_some())) {
+        let epoch = header.partition_leader_epoch;
+        self.found.end = LogEnd { epoch: epoch.0, offset: header.next_offset().value() };
+        let wanted_end = self.found.resume_at.or(self.query.offsets.last().map(|range| range.end));
+        if self.last.is_empty() && wanted_end.is_some_and(|end| end <= header.base_offset) {
             return ControlFlow::Break(());
         }
-        self.end_offset = header.next_offset();
-        for record in batch::records(bytes, MAX_BATCH_BYTES).into_iter().flatten().map_while(Result::ok) {
-            let Some(key) = record.key else { continue };
-            if header.is_control() {
-                self.end_transaction(header.producer_id, ControlKind::from_key(&key));
-                continue;
-            }
-            let (key, record) =
-                (hash(&key), LastRecord { offset: record.offset, is_tombstone: record.value.is_none() });
-            if !self.follows(key, record.offset) {
-                continue;
-            }
+        let epoch_end = self.query.epochs.end_offset_for(epoch, Offset(i64::MAX));
+        if epoch_end.is_some_and(|end| end.end_offset <= header.base_offset) {
+            return ControlFlow::Continue(());
+        }
+        self.pass_markers_below(header.base_offset);
+        let mut records = batch::records(bytes, MAX_BATCH_BYTES).into_iter().flatten().map_while(Result::ok);
+        if header.is_control() {
+            self.end_transaction(header, records.next().and_then(|record| ControlKind::from_key(&record.key?)));
+            return ControlFlow::Continue(());
+        }
+        for Record { offset, key, value, .. } in records {
+            let followed = key.map(|key| hash(&key)).filter(|key| self.follows(*key, offset));
+            let followed = followed.map(|key| (key, LastRecord { offset, is_tombstone: value.is_none() }));
             if header.is_transactional() {
-                self.open_transactions.entry(header.producer_id).or_default().insert(key, record);
-            } else {
+                self.open_transactions.entry(header.producer_id).or_default().extend(followed);
+            } else if let Some((key, record)) = followed {
                 self.commit(key, record);
             }
         }
@@ -99,39 +113,53 @@ impl Search {
     #[must_use]
     pub fn finish(self) -> Found {
         let last = self.last.into_iter().filter_map(|(key, record)| Some((key, record?))).collect();
-        Found { last, resume_at: self.resume_at, end_offset: self.end_offset }
+        Found { last, ..self.found }
+    }
+
+    /// A marker that the log has is passed only after it has ended its transaction.
+    fn pass_markers_below(&mut self, offset: Offset) {
+        while let Some(marker) = self.query.markers.get(self.passed_markers).filter(|marker| marker.offset < offset) {
+            self.found.markers.extend(self.open_transactions.remove(&marker.producer_id).map(|_| *marker));
+            self.passed_markers += 1;
+        }
     }
 
     /// Begins to follow a key that has a record at the query's offsets.
     fn follows(&mut self, key: KeyHash, offset: Offset) -> bool {
-        if self.is_wanted(offset) && !self.last.contains_key(&key) {
-            if self.last.len() < MAX_KEYS {
-                self.last.insert(key, None);
-            } else {
-                self.resume_at = Some(offset);
-            }
+        if !self.last.contains_key(&key) && self.admits(offset) {
+            self.last.insert(key, None);
         }
         self.last.contains_key(&key)
     }
 
-    fn is_wanted(&self, offset: Offset) -> bool {
-        self.resume_at.is_none_or(|end| offset < end) && containing(&self.query.offsets, offset).is_some()
+    /// Whether the offset is wanted, and there is room for one more key or marker.
+    fn admits(&mut self, offset: Offset) -> bool {
+        if self.is_wanted(offset) && self.last.len() + self.found.markers.len() >= MAX_KEYS {
+            self.found.resume_at = Some(offset);
+        }
+        self.is_wanted(offset)
     }
 
-    fn end_transaction(&mut self, producer_id: ProducerId, marker: Option<ControlKind>) {
-        let records = self.open_transactions.remove(&producer_id).filter(|_| marker == Some(ControlKind::Commit));
+    fn is_wanted(&self, offset: Offset) -> bool {
+        self.found.resume_at.is_none_or(|end| offset < end) && containing(&self.query.offsets, offset).is_some()
+    }
+
+    fn end_transaction(&mut self, header: &BatchHeader, kind: Option<ControlKind>) {
+        let (offset, producer_id) = (header.base_offset, header.producer_id);
+        let records = self.open_transactions.remove(&producer_id).filter(|_| kind == Some(ControlKind::Commit));
         records.into_iter().flatten().for_each(|(key, record)| self.commit(key, record));
+        if self.admits(offset) {
+            self.found.markers.push(Marker { offset, producer_id });
+        }
     }
 
     fn commit(&mut self, key: KeyHash, record: LastRecord) {
-        if self.query.keys.is_empty() && !self.is_wanted(record.offset) {
-            // A later record of the key may have been written before this one's transaction ended.
-            let is_last = self.last.get(&key).is_some_and(|last| *last < Some(record));
-            if is_last && !self.open_transactions.values().any(|records| records.get(&key) > Some(&record)) {
-                self.last.remove(&key);
-            }
-        } else if let Some(last) = self.last.get_mut(&key) {
-            *last = Some(record).max(*last);
+        let Some(last) = self.last.get(&key).map(|last| Some(record).max(*last)) else { return };
+        let is_overwritten = !self.query.offsets.is_empty() && last.is_some_and(|last| !self.is_wanted(last.offset));
+        if is_overwritten && !self.open_transactions.values().any(|records| records.contains_key(&key)) {
+            self.last.remove(&key);
+        } else {
+            self.last.insert(key, last);
         }
     }
 }

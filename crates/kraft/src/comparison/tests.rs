@@ -1,6 +1,6 @@
 //! Replicas of random logs, which are compacted as Kafka does it and may lose a segment.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
@@ -11,7 +11,7 @@ use vltava_protocol::batch::{BatchBuilder, BatchHeader, ControlKind};
 use vltava_replication::{EpochCache, EpochEntry};
 use vltava_types::{BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
-use super::{Difference, Gaps, Search, compare};
+use super::{Gaps, Search, compare};
 
 const SEGMENT_OFFSETS: i64 = 6;
 
@@ -56,15 +56,23 @@ impl Replica {
         self.last(i64::MAX).into_iter().filter(|(_, (_, is_tombstone))| !is_tombstone).collect()
     }
 
-    fn compact(&mut self, end: i64, tombstones_expire_below: i64) {
+    fn stable_end(&self, end: i64) -> i64 {
         let open = self.entries.keys().find(|offset| self.is_committed(**offset).is_none());
-        let end = open.map_or(end, |first| end.min(*first));
+        open.map_or(end, |first| end.min(*first))
+    }
+
+    /// Tombstones expire below `horizon`, and so do markers without records.
+    fn compact(&mut self, end: i64, horizon: i64) {
+        let (end, mut open) = (self.stable_end(end), BTreeSet::new());
         let last = self.last(end);
-        self.entries.retain(|offset, entry| match entry {
-            Entry::Record { key, is_tombstone, .. } if *offset < end => {
-                last.get(key).is_some_and(|it| it.0 == *offset) && !(*is_tombstone && *offset < tombstones_expire_below)
+        self.entries.retain(|offset, entry| match *entry {
+            _ if end <= *offset => true,
+            Entry::Record { key, is_tombstone, producer } => {
+                let is_kept = last.get(&key).is_some_and(|it| it.0 == *offset) && !(is_tombstone && *offset < horizon);
+                open.extend(producer.filter(|_| is_kept));
+                is_kept
             }
-            _ => true,
+            Entry::Marker { producer, .. } => open.remove(&producer) || horizon <= *offset,
         });
     }
 
@@ -98,7 +106,8 @@ impl Replica {
     }
 }
 
-fn difference(replicas: &[Replica]) -> Option<Difference> {
+/// Each as the replica that lacks a record, its offset, and a replica that has it.
+fn differences(replicas: &[Replica]) -> Vec<(i32, i64, i32)> {
     let ids = Vec::from_iter((0..).map(BrokerId).take(replicas.len()));
     let gaps = ids.iter().copied().zip(replicas.iter().map(Replica::gaps)).collect();
     let ask = |id: BrokerId, query| {
@@ -110,12 +119,12 @@ fn difference(replicas: &[Replica]) -> Option<Difference> {
         std::future::ready(Ok::<_, Infallible>(search.finish()))
     };
     match pin!(compare(&ids, &gaps, ask)).poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(Ok(difference)) => difference,
+        Poll::Ready(Ok(found)) => found.lacks.iter().map(|(id, (offset, other))| (id.0, offset.0, other.0)).collect(),
         Poll::Pending => unreachable!("every answer is ready"),
     }
 }
 
-/// Every transaction ends, and the last segment has a record.
+/// Every transaction ends.
 fn entries() -> impl Strategy<Value = Vec<Entry>> {
     let record = (0..12_u8, prop::bool::weighted(0.2), prop::option::weighted(0.4, 0..2_i64))
         .prop_map(|(key, is_tombstone, producer)| Entry::Record { key, is_tombstone, producer });
@@ -129,15 +138,16 @@ const fn value(key: u8) -> Entry {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 1000, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 1000, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn compaction_and_lag_are_no_difference(entries in entries(), ends in [0..43_i64, 0..43, 0..43], lag in 0..43_i64) {
         let mut replicas = [(); 3].map(|()| Replica::of(&entries));
         // No tombstone expires before the last replica has fetched it.
-        replicas.iter_mut().zip(ends).for_each(|(replica, end)| replica.compact(end, end.min(lag)));
+        let horizon = Replica::of(&entries[..lag as usize]).stable_end(lag);
+        replicas.iter_mut().zip(ends).for_each(|(replica, end)| replica.compact(end, horizon));
         replicas[2].entries.retain(|offset, _| *offset < lag);
-        prop_assert_eq!(difference(&replicas), None);
+        prop_assert_eq!(differences(&replicas), []);
     }
 
     #[test]
@@ -145,14 +155,14 @@ proptest! {
         let mut replicas = [(); 2].map(|()| Replica::of(&entries));
         replicas.iter_mut().zip(ends).for_each(|(replica, end)| replica.compact(end, 0));
         let is_lost = |offset: &i64| offset / SEGMENT_OFFSETS == lost;
-        let mut remaining = replicas[0].clone();
-        remaining.entries.retain(|offset, entry| !is_lost(offset) || matches!(entry, Entry::Marker { .. }));
-        let is_changed = remaining.table() != replicas[1].table();
-        let has_marker = replicas[0].entries.iter().any(|(at, it)| is_lost(at) && matches!(it, Entry::Marker { .. }));
+        let intact = replicas[0].clone();
         replicas[0].entries.retain(|offset, _| !is_lost(offset));
-        let found = difference(&replicas);
-        prop_assert!(has_marker || found.is_some() == is_changed, "{found:?}");
-        prop_assert!(found.is_none_or(|it| it.missing_on == BrokerId(0) && is_lost(&it.offset.value())), "{found:?}");
+        let (found, is_changed) = (differences(&replicas), replicas[0].table() != replicas[1].table());
+        prop_assert!(!is_changed || found.iter().any(|(id, offset, _)| *id == 0 && is_lost(offset)), "{found:?}");
+        // A lost marker is a difference in itself, and exposes aborted records that the other replica has removed.
+        if !intact.entries.iter().any(|(offset, entry)| is_lost(offset) && matches!(entry, Entry::Marker { .. })) {
+            prop_assert_eq!(found.len(), usize::from(is_changed));
+        }
     }
 }
 
@@ -161,11 +171,19 @@ fn a_replica_that_is_behind_still_reveals_a_lost_segment() {
     let entries = Vec::from_iter((0..30).map(|offset| value(if offset == 9 { 99 } else { offset % 15 })));
     let (mut damaged, mut behind) = (Replica::of(&entries), Replica::of(&entries[..12]));
     damaged.entries.retain(|offset, _| !(6..12).contains(offset));
-    let expected =
-        Difference { offset: Offset(9), present_on: BrokerId(1), missing_on: BrokerId(0), ends: [12, 30].map(Offset) };
-    assert_eq!(difference(&[damaged.clone(), behind.clone()]), Some(expected));
+    assert_eq!(differences(&[damaged.clone(), behind.clone()]), [(0, 9, 1)]);
     behind.entries.remove(&9);
-    assert_eq!(difference(&[damaged, behind]), None);
+    assert_eq!(differences(&[damaged, behind]), []);
+}
+
+#[test]
+fn every_replica_that_lacks_a_record_is_named() {
+    let replicas = [1, 2, 1].map(|lost| {
+        let mut replica = Replica::of(&Vec::from_iter((0..20).map(value)));
+        replica.entries.retain(|offset, _| offset / SEGMENT_OFFSETS != lost);
+        replica
+    });
+    assert_eq!(differences(&replicas), [(0, 6, 1), (1, 12, 2), (2, 6, 1)]);
 }
 
 #[test]
@@ -173,6 +191,6 @@ fn records_that_only_a_former_leader_has_are_no_difference() {
     let mut leader = Replica { second_epoch: Some(4), ..Replica::of(&[value(0); 12]) };
     leader.compact(12, 0);
     let former = Replica::of(&[0, 0, 0, 0, 1, 2].map(value));
-    assert_eq!(difference(&[leader.clone(), former.clone()]), None);
-    assert!(difference(&[Replica { second_epoch: None, ..leader }, former]).is_some());
+    assert_eq!(differences(&[leader.clone(), former.clone()]), []);
+    assert_eq!(differences(&[Replica { second_epoch: None, ..leader }, former]), [(0, 4, 1)]);
 }

@@ -74,7 +74,7 @@ pub struct KafkaLog {
     orphans: BTreeSet<Offset>,
     pub(super) recovery_point: Offset,
     pub(super) high_watermark: Offset,
-    pub(super) cleaned_below: Option<Offset>,
+    cleaned_below: Option<Offset>,
 }
 
 /// Offsets that a log lacks, although they were not deleted.

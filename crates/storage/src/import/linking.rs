@@ -3,6 +3,9 @@
 //! The result needs no special case in recovery. Kafka's cleaner leaves gaps between segments, where Vltava's keeps an
 //! empty batch, and where recovery would see lost records. So each gap gets a segment with such a batch. The caller
 //! has reported those that may be lost records ([`KafkaLog::gaps`]).
+//!
+//! The cleaner's checkpoint is left out. If the operator has replaced a log with a less compacted copy, the cleaner would
+//! remove tombstones below that offset, and keep their values.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -17,8 +20,8 @@ use super::{KafkaDirectory, KafkaLog, Stage, is_directory, list};
 use crate::error::AtPath;
 use crate::import::ImportError;
 use crate::log_dir::{
-    CLEAN_SHUTDOWN_FILE, CLEANER_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LOG_START_CHECKPOINT,
-    RECOVERY_POINT_CHECKPOINT, mark_metadata_replaced, name_of, numbered_file, write_last_broker_epoch,
+    CLEAN_SHUTDOWN_FILE, HIGH_WATERMARK_CHECKPOINT, LOG_START_CHECKPOINT, RECOVERY_POINT_CHECKPOINT,
+    mark_metadata_replaced, name_of, numbered_file, write_last_broker_epoch,
 };
 use crate::segment::{LOG_SUFFIX, OFFSET_INDEX_SUFFIX, SNAPSHOT_SUFFIX, TIME_INDEX_SUFFIX, file_path};
 use crate::transaction_index::{TRANSACTION_INDEX_SUFFIX, TransactionIndexFiles};
@@ -47,21 +50,16 @@ impl KafkaDirectory {
             link_log(log, &self.path.join(name_of(&log.directory)), contents.is_clean)?;
         }
         if self.is_log_dir {
-            let write = |name: &str, offset: &dyn Fn(&KafkaLog) -> Option<Offset>| {
-                let offsets = contents.logs.iter().filter_map(|log| Some((log.partition.clone(), offset(log)?)));
+            let write = |name: &str, offset: &dyn Fn(&KafkaLog) -> Offset| {
+                let offsets = contents.logs.iter().map(|log| (log.partition.clone(), offset(log)));
                 OffsetCheckpoint::open(self.path.join(name))?.write(offsets)
             };
             // A log that starts later than this checkpoint says does not pass its start on to the other replicas.
             write(LOG_START_CHECKPOINT, &|log| {
-                Some(if (plan.is_tiered)(&log.partition.topic) {
-                    log.log_start_offset
-                } else {
-                    log.recorded_start_offset
-                })
+                if (plan.is_tiered)(&log.partition.topic) { log.log_start_offset } else { log.recorded_start_offset }
             })?;
-            write(RECOVERY_POINT_CHECKPOINT, &|log| Some(log.recovery_point))?;
-            write(HIGH_WATERMARK_CHECKPOINT, &|log| Some(log.high_watermark))?;
-            write(CLEANER_CHECKPOINT, &|log| log.cleaned_below)?;
+            write(RECOVERY_POINT_CHECKPOINT, &|log| log.recovery_point)?;
+            write(HIGH_WATERMARK_CHECKPOINT, &|log| log.high_watermark)?;
             write_last_broker_epoch(&self.path, plan.broker_epoch)?;
             mark_metadata_replaced(&self.path)?;
         }

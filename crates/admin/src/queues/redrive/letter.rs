@@ -1,12 +1,11 @@
 //! Parses dead letters (KIP-1191), and recognizes those that a failover has written twice.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashSet, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use vltava_client::admin::Partition;
 use vltava_client::{ConsumerRecord, Offset, RecordHeader};
 use vltava_protocol::share::dead_letter as header;
-use vltava_types::TimestampMs;
 
 /// A duplicate is recognized within this many offsets of the first copy. That is ten times the most dead letters that a
 /// share partition can have pending.
@@ -43,9 +42,9 @@ impl<'a> Letter<'a> {
         self.is_copy || self.record.key.is_some() || self.record.value.is_some()
     }
 
-    /// Whether only its time can show that the record at its source offset is another one.
+    /// Whether nothing can show that the record at its source offset is that of a recreated topic.
     pub const fn is_unverifiable(&self) -> bool {
-        self.topic_id.is_none() && !self.has_copy()
+        self.source.is_some() && self.topic_id.is_none() && !self.has_copy()
     }
 
     /// Its partition and offset, as `--skip` takes them.
@@ -57,16 +56,15 @@ impl<'a> Letter<'a> {
 /// The recent dead letters of one partition, each as its source offset and a hash.
 #[derive(Default)]
 pub struct Duplicates {
-    /// With the time of the last copy.
-    known: HashMap<(i64, u64), TimestampMs>,
+    known: HashSet<(i64, u64)>,
     by_offset: VecDeque<(i64, (i64, u64))>,
 }
 
 impl Duplicates {
-    /// Notes a dead letter, and returns the time of the earlier one that it repeats. The content counts too, because a
-    /// recreated topic has other records at the same offsets.
-    pub fn check(&mut self, letter: &Letter<'_>) -> Option<TimestampMs> {
-        let ((partition, source_offset), record) = (letter.source.as_ref()?, letter.record);
+    /// Notes a dead letter, and returns whether it repeats an earlier one. The content counts too, because a recreated
+    /// topic has other records at the same offsets.
+    pub fn check(&mut self, letter: &Letter<'_>) -> bool {
+        let (Some((partition, source_offset)), record) = (&letter.source, letter.record) else { return false };
         while let Some((_, old)) =
             self.by_offset.pop_front_if(|(offset, _)| *offset < record.offset.0 - DUPLICATE_WINDOW)
         {
@@ -76,8 +74,8 @@ impl Duplicates {
         (partition, letter.topic_id, &record.key, &record.value).hash(&mut hasher);
         letter.own_headers.iter().for_each(|own| (&own.key, &own.value).hash(&mut hasher));
         let identity = (source_offset.0, hasher.finish());
-        let earlier = self.known.insert(identity, record.timestamp);
-        self.by_offset.extend(earlier.is_none().then_some((record.offset.0, identity)));
-        earlier
+        let is_new = self.known.insert(identity);
+        self.by_offset.extend(is_new.then_some((record.offset.0, identity)));
+        !is_new
     }
 }

@@ -6,26 +6,20 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use bytes::Bytes;
 use tokio::time::{sleep, timeout};
-use vltava_client::admin::{ConfigResourceType, Partition};
+use vltava_client::admin::Partition;
 use vltava_client::{Admin, ClientError, Fetched, Offset, ProducerRecord, RecordHeader};
 use vltava_protocol::batch::Record;
-use vltava_types::{ErrorCode, TimestampMs, TopicId};
+use vltava_types::{ErrorCode, TopicId};
 
 use super::letter::Letter;
 use crate::failures::is_denied;
 use crate::lookup::find_topic;
-use crate::queues::settings::describe;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-
-/// How far two clocks usually differ at most.
-const CLOCK_SKEW_MS: i64 = 5000;
 
 #[derive(Default)]
 pub struct Sources {
     topics: BTreeMap<String, Option<(TopicId, usize)>>,
-    /// By topic, the results of [`Self::max_lead_ms`].
-    max_leads_ms: BTreeMap<String, i64>,
     /// The last fetch and its first offset. Dead letters often come in runs.
     cached: Option<(Partition, Offset, Fetched)>,
 }
@@ -65,55 +59,22 @@ impl Sources {
         if !letter.is_copy && letter.topic_id.is_some_and(is_recreated) {
             return Ok(Err(format!("it has no copy, and its record was in an earlier topic named {topic}")));
         }
-        let max_lead_ms = if letter.is_unverifiable() { self.max_lead_ms(admin, topic).await? } else { i64::MAX };
         let source = if letter.is_copy { None } else { self.read(admin, partition, offset).await? };
-        let (dead, has_copy) = (letter.record, letter.has_copy());
-        // Without a topic id, only the contents or the time can show that the topic was recreated.
-        let is_another = |record: &Record| match has_copy {
-            true => (&record.key, &record.value) != (&dead.key, &dead.value),
-            false => is_newer(record, TimestampMs(dead.timestamp.0.saturating_add(max_lead_ms))),
+        let dead = letter.record;
+        // Without a topic id, only the contents can show that the topic was recreated.
+        let is_another = |record: &Record| {
+            letter.topic_id.is_none() && letter.has_copy() && (&record.key, &record.value) != (&dead.key, &dead.value)
         };
-        let (key, value, headers) = match (source, dead) {
-            (Some(record), _) if letter.topic_id.is_some() || !is_another(record) => {
-                (&record.key, &record.value, &record.headers[..])
-            }
-            (_, copy) if has_copy => (&copy.key, &copy.value, letter.own_headers),
-            (Some(_), _) => {
-                return Ok(Err(format!(
-                    "it has no copy, and is older than offset {offset} of {topic}-{index}, so that topic was recreated"
-                )));
-            }
-            (None, _) => return Ok(Err(format!("it has no copy, and {topic}-{index} no longer has offset {offset}"))),
+        let (key, value, headers) = match source.filter(|record| !is_another(record)) {
+            Some(record) => (&record.key, &record.value, &record.headers[..]),
+            None if letter.has_copy() => (&dead.key, &dead.value, letter.own_headers),
+            None => return Ok(Err(format!("it has no copy, and {topic}-{index} no longer has offset {offset}"))),
         };
         // A slice would keep its whole fetch in memory.
         let copy = |bytes: &Option<Bytes>| bytes.as_deref().map(Bytes::copy_from_slice);
         let headers = headers.iter().map(|it| RecordHeader { key: it.key.to_vec().into(), value: copy(&it.value) });
         let (key, value, headers) = (copy(key), copy(value), headers.collect());
         Ok(Ok(ProducerRecord { topic: topic.clone(), partition: Some(*index), timestamp: None, key, value, headers }))
-    }
-
-    /// Whether the record that was just restored for this dead letter was written between `earlier` and that dead letter.
-    pub fn has_record_since(&self, letter: &Letter<'_>, earlier: TimestampMs) -> bool {
-        let record = letter.source.as_ref().and_then(|(_, offset)| self.cached_record(*offset));
-        record.is_some_and(|record| is_newer(record, earlier) && !is_newer(record, letter.record.timestamp))
-    }
-
-    /// How far the topic lets a record's timestamp be ahead of the broker's clock. Unlimited if the user may not know.
-    async fn max_lead_ms(&mut self, admin: &mut Admin, topic: &str) -> anyhow::Result<i64> {
-        if !self.max_leads_ms.contains_key(topic) {
-            let configs = match describe(admin, ConfigResourceType::Topic, topic).await {
-                Err(error) if is_denied(&error) => BTreeMap::new(),
-                described => described?,
-            };
-            let limit = configs.get("message.timestamp.after.max.ms").and_then(|limit| limit.trim().parse().ok());
-            self.max_leads_ms.insert(topic.to_owned(), limit.unwrap_or(i64::MAX));
-        }
-        Ok(self.max_leads_ms[topic])
-    }
-
-    fn cached_record(&self, offset: Offset) -> Option<&Record> {
-        let records = &self.cached.as_ref()?.2.records;
-        records.binary_search_by_key(&offset, |record| record.offset).ok().map(|index| &records[index])
     }
 
     async fn read(
@@ -134,12 +95,9 @@ impl Sources {
                 "{topic} has changed; run the command again"
             );
         }
-        Ok(self.cached_record(offset))
+        let records = self.cached.as_ref().map_or(&[][..], |(_, _, fetched)| &fetched.records);
+        Ok(records.binary_search_by_key(&offset, |record| record.offset).ok().map(|index| &records[index]))
     }
-}
-
-const fn is_newer(record: &Record, dead_letter: TimestampMs) -> bool {
-    dead_letter.0.saturating_add(CLOCK_SKEW_MS) < record.timestamp.0
 }
 
 /// `None` if the offset is outside the log.

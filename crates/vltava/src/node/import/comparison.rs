@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::try_join_all;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
-use vltava_kraft::comparison::{self, Difference, Found, Gaps, LastRecord, Query, Search};
-use vltava_kraft::{Converted, Unsupported};
+use vltava_kraft::comparison::{self, Differences, Found, Gaps, LastRecord, Marker, Query, Search};
+use vltava_kraft::{Converted, LogEnd, Unsupported};
 use vltava_peer::import::{self as wire, Answer, EpochStart, LogRanges, OffsetRange, Question};
 use vltava_replication::{EpochCache, EpochEntry};
 use vltava_storage::StorageError;
-use vltava_types::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition, Uuid};
+use vltava_types::{BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicId, TopicPartition, Uuid};
 
 use super::Examination;
 use super::questions::Questions;
@@ -17,7 +17,7 @@ use super::questions::Questions;
 /// Each may hold [`comparison::MAX_KEYS`] keys of every replica.
 const CONCURRENT_PARTITIONS: usize = 4;
 
-/// Fails if a replica lacks the last record of a key.
+/// Fails if a replica lacks a record that the cleaner keeps.
 pub(super) async fn check(examination: &Examination, questions: &Questions) -> anyhow::Result<()> {
     let Examination { metadata, options, lost, .. } = examination;
     if options.left_behind.contains(&Unsupported::ReplicaDifferences) {
@@ -44,9 +44,8 @@ pub(super) async fn check(examination: &Examination, questions: &Questions) -> a
     let partitions = &partitions;
     let comparisons = stream::iter(gaps).map(|(id, gaps)| async move {
         let (name, replicas) = &partitions[&id];
-        let difference =
-            comparison::compare(replicas, &gaps, |broker, query| ask(questions, broker, id, query)).await?;
-        anyhow::Ok(difference.map(|difference| describe(name, difference)))
+        let found = comparison::compare(replicas, &gaps, |broker, query| ask(questions, broker, id, query)).await?;
+        anyhow::Ok((!found.lacks.is_empty()).then(|| describe(name, &found)))
     });
     let differences: Vec<_> = comparisons.buffer_unordered(CONCURRENT_PARTITIONS).try_collect().await?;
     let mut found = Converted::default();
@@ -56,49 +55,51 @@ pub(super) async fn check(examination: &Examination, questions: &Questions) -> a
     examination.check(&found)
 }
 
-fn describe(partition: &str, Difference { offset, present_on, missing_on, ends }: Difference) -> String {
-    let [present_end, missing_end] = ends;
+fn describe(partition: &str, Differences { lacks, ends }: &Differences) -> String {
+    let lack = |(id, (offset, other))| format!("broker {id} lacks offset {offset}, which broker {other} has");
+    let end = |(id, end): (_, &LogEnd)| format!("offset {} in epoch {} on broker {id}", end.offset, end.epoch);
     format!(
-        "broker {missing_on} lacks offset {offset} of {partition}, where broker {present_on} has the last record of a key. \
-         Either broker {missing_on} has lost a segment, or broker {present_on} has missed the key's deletion because it \
-         was once out of sync for longer than delete.retention.ms. Stop both, and replace the faulty directory with a \
-         backup or a copy of the other, but only if that log ends no earlier. The log ends at offset {missing_end} on \
-         broker {missing_on}, and at {present_end} on broker {present_on}"
+        "in {partition}, {}. Compaction would have kept such a record. Either a segment is lost, or the replica with the \
+         record has missed its deletion, because it was once out of sync for longer than delete.retention.ms. The logs end \
+         at {}. Stop the faulty broker, move its {partition} out of log.dirs, and keep it. In its place, put a backup or a \
+         copy of a replica that lacks nothing and ends no earlier",
+        Vec::from_iter(lacks.iter().map(|(id, record)| lack((id, *record)))).join("; "),
+        Vec::from_iter(ends.iter().map(end)).join(", ")
     )
 }
 
 async fn ask(questions: &Questions, broker: BrokerId, id: TopicPartition, query: Query) -> anyhow::Result<Found> {
-    let Query { offsets, keys, epochs } = query;
-    let question = Question { id: 0, log: Some(to_wire(id, &Gaps { offsets, epochs })), keys };
-    let Answer { records, resume_at, end_offset, .. } = questions.ask(broker, question).await?;
+    let Query { offsets, keys, markers, epochs } = query;
+    let (log, markers) = (Some(to_wire(id, &Gaps { offsets, epochs })), markers_to_wire(markers));
+    let answer = questions.ask(broker, Question { id: 0, log, keys, markers }).await?;
     let last = |it: wire::LastRecord| (it.key, LastRecord { offset: Offset(it.offset), is_tombstone: it.is_tombstone });
     Ok(Found {
-        last: records.into_iter().map(last).collect(),
-        resume_at: resume_at.map(Offset),
-        end_offset: Offset(end_offset),
+        last: answer.records.into_iter().map(last).collect(),
+        markers: markers_from_wire(answer.markers),
+        resume_at: answer.resume_at.map(Offset),
+        end: LogEnd { epoch: answer.last_epoch, offset: answer.end_offset },
     })
 }
 
 /// May read a whole log.
 pub(super) fn answer(examination: &Examination, question: Question) -> Answer {
-    let mut answer = Answer { question_id: question.id, ..Answer::default() };
+    let empty = Answer { question_id: question.id, ..Answer::default() };
     let Some((id, Gaps { offsets, epochs })) = question.log.map(from_wire) else {
-        answer.gaps = examination.compaction_gaps.iter().map(|(id, gaps)| to_wire(*id, gaps)).collect();
-        return answer;
+        return Answer { gaps: examination.compaction_gaps.iter().map(|(id, it)| to_wire(*id, it)).collect(), ..empty };
     };
-    match search(examination, id, Query { offsets, keys: question.keys, epochs }) {
-        Ok(Found { last, resume_at, end_offset }) => {
-            answer.end_offset = end_offset.value();
-            let record = |(key, LastRecord { offset, is_tombstone })| wire::LastRecord {
-                key,
-                offset: offset.value(),
-                is_tombstone,
-            };
-            (answer.records, answer.resume_at) = (last.into_iter().map(record).collect(), resume_at.map(Offset::value));
-        }
-        Err(error) => answer.error = Some(error.to_string()),
+    let query = Query { offsets, keys: question.keys, markers: markers_from_wire(question.markers), epochs };
+    let record = |(key, LastRecord { offset, is_tombstone })| wire::LastRecord { key, offset: offset.0, is_tombstone };
+    match search(examination, id, query) {
+        Ok(found) => Answer {
+            records: found.last.into_iter().map(record).collect(),
+            markers: markers_to_wire(found.markers),
+            resume_at: found.resume_at.map(Offset::value),
+            last_epoch: found.end.epoch,
+            end_offset: found.end.offset,
+            ..empty
+        },
+        Err(error) => Answer { error: Some(error.to_string()), ..empty },
     }
-    answer
 }
 
 fn search(examination: &Examination, id: TopicPartition, query: Query) -> Result<Found, StorageError> {
@@ -126,4 +127,15 @@ fn from_wire(log: LogRanges) -> (TopicPartition, Gaps) {
     let offsets = log.offsets.into_iter().map(|it| Offset(it.start)..Offset(it.end)).collect();
     let gaps = Gaps { offsets, epochs: EpochCache::from_entries(log.epochs.into_iter().map(entry)) };
     (TopicPartition { topic_id, partition: PartitionIndex(log.partition) }, gaps)
+}
+
+fn markers_to_wire(markers: Vec<Marker>) -> Vec<wire::Marker> {
+    markers.into_iter().map(|it| wire::Marker { offset: it.offset.value(), producer_id: it.producer_id.0 }).collect()
+}
+
+fn markers_from_wire(markers: Vec<wire::Marker>) -> Vec<Marker> {
+    markers
+        .into_iter()
+        .map(|it| Marker { offset: Offset(it.offset), producer_id: ProducerId(it.producer_id) })
+        .collect()
 }

@@ -113,7 +113,8 @@ impl Examination {
 }
 
 fn report_gap(directory: &Path, gap: &Gap, is_compacted: bool, options: &Options, local: &mut Converted) {
-    const REMEDY: &str = "replace that directory with a copy from an in-sync replica or a backup";
+    const REMEDY: &str =
+        "move that directory out of log.dirs, and put a backup or an in-sync replica's copy in its place";
     let lack = format!("{} lacks offsets {} to {}", directory.display(), gap.offsets.start, gap.offsets.end.plus(-1));
     let cause = match gap.kind {
         GapKind::Cleaned => return,

@@ -99,7 +99,8 @@ impl Rendezvous {
             match timeout(LOG_INTERVAL, &mut comparison).await {
                 Ok(outcome) => break outcome?,
                 Err(_) => tracing::info!(
-                    "the import from Apache Kafka compares the replicas of compacted topics, and waits for brokers {}",
+                    "the import from Apache Kafka compares the replicas of compacted topics, and waits for brokers {}. \
+                     If one has stopped, start it again",
                     Vec::from_iter(self.inbox.questions.unanswered_by().iter().map(ToString::to_string)).join(", ")
                 ),
             }
