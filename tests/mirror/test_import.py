@@ -454,7 +454,7 @@ def test_a_segment_that_is_lost_from_a_cleaned_log_is_told_from_compaction(new_k
     nodes = [*vltava.controllers, *vltava.brokers]
     for node in nodes:
         node.start()
-    cause = "in table-0, broker 1 lacks offset 4, which broker 2 has. Compaction"
+    cause = "table-0. Broker 1 lacks the value at offset 4, which broker 2 has"
     wait_for("the refusal", lambda: any(cause in node.log_text() for node in nodes), TIMEOUT)
     vltava.destroy()
     assert checksums(kafka) == originals

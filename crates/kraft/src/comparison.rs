@@ -26,10 +26,19 @@ pub struct Gaps {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Differences {
-    /// For each faulty replica, a record that the cleaner keeps, and a replica that has it.
-    pub lacks: BTreeMap<BrokerId, (Offset, BrokerId)>,
+    /// One for each replica that has any.
+    pub lacks: BTreeMap<BrokerId, Lack>,
     /// Of all replicas, unless `lacks` is empty.
     pub ends: BTreeMap<BrokerId, LogEnd>,
+}
+
+/// A record that the cleaner keeps, and that a replica lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Lack {
+    /// Then the other replica may be the faulty one: it may have missed the key's deletion.
+    pub is_value: bool,
+    pub offset: Offset,
+    pub present_on: BrokerId,
 }
 
 /// Compares the replicas of one partition. `gaps` are of those that have any. `ask` runs a [`Search`] in a replica's log.
@@ -38,8 +47,7 @@ pub async fn compare<E, F: Future<Output = Result<Found, E>>>(
     gaps: &BTreeMap<BrokerId, Gaps>,
     ask: impl Fn(BrokerId, Query) -> F,
 ) -> Result<Differences, E> {
-    let newest = gaps.values().map(|gaps| &gaps.epochs).max_by_key(|epochs| epochs.latest().map(|it| it.epoch));
-    let base = Query { epochs: newest.cloned().unwrap_or_default(), ..Query::default() };
+    let base = Query { epochs: newest_epochs(gaps), ..Query::default() };
     let mut differences = Differences::default();
     for &replica in replicas {
         let mut offsets = gaps_of_others(gaps, replica);
@@ -54,7 +62,8 @@ pub async fn compare<E, F: Future<Output = Result<Found, E>>>(
                 }
                 query.keys.iter().for_each(|key| differences.check_key(*key, &found, gaps));
                 for (&id, found) in &found {
-                    found.markers.iter().for_each(|marker| differences.add(id, marker.offset, replica));
+                    let lack = |marker: &Marker| Lack { is_value: false, offset: marker.offset, present_on: replica };
+                    found.markers.iter().for_each(|marker| differences.add(id, lack(marker)));
                     differences.ends.insert(id, found.end);
                 }
             }
@@ -74,15 +83,24 @@ impl Differences {
         let Some((record, present_on)) = records.max() else { return };
         for (id, _) in gaps.iter().filter(|(_, gaps)| containing(&gaps.offsets, record.offset).is_some()) {
             if !record.is_tombstone || found[id].last.get(&key).is_some_and(|last| !last.is_tombstone) {
-                self.add(*id, record.offset, present_on);
+                self.add(*id, Lack { is_value: !record.is_tombstone, offset: record.offset, present_on });
             }
         }
     }
 
-    fn add(&mut self, missing_on: BrokerId, offset: Offset, present_on: BrokerId) {
-        let first = self.lacks.entry(missing_on).or_insert((offset, present_on));
-        *first = (offset, present_on).min(*first);
+    fn add(&mut self, replica: BrokerId, lack: Lack) {
+        self.lacks.entry(replica).and_modify(|known| *known = lack.min(*known)).or_insert(lack);
     }
+}
+
+/// A replica that has copied a compacted log may know only a later start of an epoch, or none.
+fn newest_epochs(gaps: &BTreeMap<BrokerId, Gaps>) -> EpochCache {
+    let latest = |gaps: &Gaps| gaps.epochs.latest().map(|entry| entry.epoch);
+    let newest = gaps.values().map(latest).max();
+    let caches = gaps.values().filter(|gaps| Some(latest(gaps)) == newest);
+    let mut entries = Vec::from_iter(caches.flat_map(|gaps| gaps.epochs.entries()).copied());
+    entries.sort_by_key(|entry| (entry.epoch, entry.start_offset));
+    EpochCache::from_entries(entries)
 }
 
 /// Those where the replica may have records, in order and without overlaps.

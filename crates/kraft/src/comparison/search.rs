@@ -63,6 +63,7 @@ pub struct Search {
     open_transactions: HashMap<ProducerId, HashMap<KeyHash, LastRecord>>,
     /// How many of the query's markers are before the last batch.
     passed_markers: usize,
+    has_diverged: bool,
     /// Without `last`.
     found: Found,
 }
@@ -71,7 +72,14 @@ impl Search {
     #[must_use]
     pub fn new(query: Query) -> Self {
         let last = query.keys.iter().map(|key| (*key, None)).collect();
-        Self { query, last, open_transactions: HashMap::new(), passed_markers: 0, found: Found::default() }
+        Self {
+            query,
+            last,
+            open_transactions: HashMap::new(),
+            passed_markers: 0,
+            has_diverged: false,
+            found: Found::default(),
+        }
     }
 
     /// No batch that ends before this offset is needed.
@@ -89,7 +97,8 @@ impl Search {
             return ControlFlow::Break(());
         }
         let epoch_end = self.query.epochs.end_offset_for(epoch, Offset(i64::MAX));
-        if epoch_end.is_some_and(|end| end.end_offset <= header.base_offset) {
+        self.has_diverged |= epoch_end.is_some_and(|end| end.end_offset <= header.base_offset);
+        if self.has_diverged {
             return ControlFlow::Continue(());
         }
         self.pass_markers_below(header.base_offset);
@@ -110,8 +119,12 @@ impl Search {
         ControlFlow::Continue(())
     }
 
+    /// `last_segment` is a base offset. That segment may have no batch.
     #[must_use]
-    pub fn finish(self) -> Found {
+    pub fn finish(mut self, last_segment: Offset) -> Found {
+        if !self.has_diverged {
+            self.pass_markers_below(last_segment);
+        }
         let last = self.last.into_iter().filter_map(|(key, record)| Some((key, record?))).collect();
         Found { last, ..self.found }
     }

@@ -26,11 +26,12 @@ struct Replica {
     entries: BTreeMap<i64, Entry>,
     /// The first offset of epoch 2, if the replica has seen it.
     second_epoch: Option<i64>,
+    end: i64,
 }
 
 impl Replica {
     fn of(entries: &[Entry]) -> Self {
-        Self { entries: (0..).zip(entries.iter().copied()).collect(), second_epoch: None }
+        Self { entries: (0..).zip(entries.iter().copied()).collect(), second_epoch: None, end: entries.len() as i64 }
     }
 
     /// `None` while the transaction is open.
@@ -76,9 +77,12 @@ impl Replica {
         });
     }
 
+    fn last_segment(&self) -> Offset {
+        Offset(self.end - self.end % SEGMENT_OFFSETS)
+    }
+
     fn gaps(&self) -> Gaps {
-        let last = self.entries.keys().next_back().copied().unwrap_or(0);
-        let bases = (1..=last / SEGMENT_OFFSETS).map(|index| index * SEGMENT_OFFSETS);
+        let bases = (1..=self.end / SEGMENT_OFFSETS).map(|index| index * SEGMENT_OFFSETS);
         let end_below = |base| self.entries.range(base - SEGMENT_OFFSETS..base).next_back().map(|(it, _)| it + 1);
         let gaps = bases.map(|base| Offset(end_below(base).unwrap_or(base - SEGMENT_OFFSETS))..Offset(base));
         let starts = (1..).zip([0].into_iter().chain(self.second_epoch));
@@ -116,10 +120,12 @@ fn differences(replicas: &[Replica]) -> Vec<(i32, i64, i32)> {
             let bytes = replica.builder(*offset).build();
             search.batch(&BatchHeader::parse(&bytes).expect("valid"), &bytes)
         });
-        std::future::ready(Ok::<_, Infallible>(search.finish()))
+        std::future::ready(Ok::<_, Infallible>(search.finish(replica.last_segment())))
     };
     match pin!(compare(&ids, &gaps, ask)).poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(Ok(found)) => found.lacks.iter().map(|(id, (offset, other))| (id.0, offset.0, other.0)).collect(),
+        Poll::Ready(Ok(found)) => {
+            found.lacks.iter().map(|(id, lack)| (id.0, lack.offset.0, lack.present_on.0)).collect()
+        }
         Poll::Pending => unreachable!("every answer is ready"),
     }
 }
@@ -147,11 +153,12 @@ proptest! {
         let horizon = Replica::of(&entries[..lag as usize]).stable_end(lag);
         replicas.iter_mut().zip(ends).for_each(|(replica, end)| replica.compact(end, horizon));
         replicas[2].entries.retain(|offset, _| *offset < lag);
+        replicas[2].end = lag;
         prop_assert_eq!(differences(&replicas), []);
     }
 
     #[test]
-    fn a_lost_segment_is_found_if_it_changes_the_table(entries in entries(), ends in [0..43_i64, 0..43], lost in 0..6_i64) {
+    fn a_lost_segment_is_found_if_it_changes_the_table(entries in entries(), ends in [0..43_i64, 0..43], lost in 0..7_i64) {
         let mut replicas = [(); 2].map(|()| Replica::of(&entries));
         replicas.iter_mut().zip(ends).for_each(|(replica, end)| replica.compact(end, 0));
         let is_lost = |offset: &i64| offset / SEGMENT_OFFSETS == lost;
@@ -193,4 +200,12 @@ fn records_that_only_a_former_leader_has_are_no_difference() {
     let former = Replica::of(&[0, 0, 0, 0, 1, 2].map(value));
     assert_eq!(differences(&[leader.clone(), former.clone()]), []);
     assert_eq!(differences(&[Replica { second_epoch: None, ..leader }, former]), [(0, 4, 1)]);
+}
+
+#[test]
+fn an_epoch_begins_where_any_current_replica_has_seen_it() {
+    let mut leader = Replica { second_epoch: Some(4), ..Replica::of(&[value(0); 12]) };
+    leader.compact(12, 0);
+    let copy = Replica { second_epoch: Some(11), ..leader.clone() };
+    assert_eq!(differences(&[leader, copy, Replica::of(&[0, 0, 0, 0, 1, 2].map(value))]), []);
 }

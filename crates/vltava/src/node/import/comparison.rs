@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::try_join_all;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
-use vltava_kraft::comparison::{self, Differences, Found, Gaps, LastRecord, Marker, Query, Search};
+use vltava_kraft::comparison::{self, Differences, Found, Gaps, Lack, LastRecord, Marker, Query, Search};
 use vltava_kraft::{Converted, LogEnd, Unsupported};
 use vltava_peer::import::{self as wire, Answer, EpochStart, LogRanges, OffsetRange, Question};
 use vltava_replication::{EpochCache, EpochEntry};
@@ -56,14 +56,22 @@ pub(super) async fn check(examination: &Examination, questions: &Questions) -> a
 }
 
 fn describe(partition: &str, Differences { lacks, ends }: &Differences) -> String {
-    let lack = |(id, (offset, other))| format!("broker {id} lacks offset {offset}, which broker {other} has");
+    let lack = |(id, Lack { is_value, offset, present_on }): (_, &Lack)| match is_value {
+        true => format!(
+            "Broker {id} lacks the value at offset {offset}, which broker {present_on} has. Either broker {id} has lost a \
+             segment, or broker {present_on} was once out of sync for longer than delete.retention.ms and has missed the \
+             key's deletion."
+        ),
+        false => format!(
+            "Broker {id} is faulty: it lacks the tombstone or marker at offset {offset}, which broker {present_on} has."
+        ),
+    };
     let end = |(id, end): (_, &LogEnd)| format!("offset {} in epoch {} on broker {id}", end.offset, end.epoch);
     format!(
-        "in {partition}, {}. Compaction would have kept such a record. Either a segment is lost, or the replica with the \
-         record has missed its deletion, because it was once out of sync for longer than delete.retention.ms. The logs end \
-         at {}. Stop the faulty broker, move its {partition} out of log.dirs, and keep it. In its place, put a backup or a \
-         copy of a replica that lacks nothing and ends no earlier",
-        Vec::from_iter(lacks.iter().map(|(id, record)| lack((id, *record)))).join("; "),
+        "compaction does not explain those of {partition}. {} The logs end at {}. Stop the faulty broker, move its \
+         {partition} out of log.dirs, and keep it. In its place, put a backup or a copy of a replica that lacks nothing \
+         and ends no earlier",
+        Vec::from_iter(lacks.iter().map(lack)).join(" "),
         Vec::from_iter(ends.iter().map(end)).join(", ")
     )
 }
@@ -103,11 +111,13 @@ pub(super) fn answer(examination: &Examination, question: Question) -> Answer {
 }
 
 fn search(examination: &Examination, id: TopicPartition, query: Query) -> Result<Found, StorageError> {
-    let (mut search, mut logs) = (Search::new(query), examination.contents.iter().flat_map(|contents| &contents.logs));
-    if let Some(log) = logs.find(|log| (log.topic_id, log.partition.partition) == (id.topic_id, id.partition)) {
-        log.read(search.start(), |header, bytes| search.batch(header, bytes))?;
-    }
-    Ok(search.finish())
+    let mut logs = examination.contents.iter().flat_map(|contents| &contents.logs);
+    let Some(log) = logs.find(|log| (log.topic_id, log.partition.partition) == (id.topic_id, id.partition)) else {
+        return Ok(Found::default());
+    };
+    let mut search = Search::new(query);
+    log.read(search.start(), |header, bytes| search.batch(header, bytes))?;
+    Ok(search.finish(log.segments.keys().next_back().copied().unwrap_or_default()))
 }
 
 fn to_wire(id: TopicPartition, Gaps { offsets, epochs }: &Gaps) -> LogRanges {
