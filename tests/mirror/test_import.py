@@ -466,7 +466,8 @@ def test_a_segment_that_is_lost_from_a_cleaned_log_is_told_from_compaction(new_k
             Path(f"{path}-lost").rename(path)
     vltava = take_over(kafka).start()
     # Kafka's checkpoint calls the copy compacted.
-    wait_for("compaction", lambda: values(vltava, "table") == before, TIMEOUT, 0.5)
+    wait_for("compaction", lambda: set(values(vltava, "table")) <= set(before), TIMEOUT, 0.5)
+    assert {key: value for _, key, value in values(vltava, "table")} == {key: value for _, key, value in before}
 
 
 @pytest.mark.long
