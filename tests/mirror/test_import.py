@@ -300,7 +300,8 @@ def test_a_stale_replica_that_starts_first_wins_no_unclean_election(new_kafka, t
     produce(kafka.brokers[0].address, "orders", [{"value": b"late"}])
     for node in [kafka.brokers[0], *kafka.controllers]:
         node.stop()
-    vltava = take_over(kafka)
+    # The comparison would wait for the paused broker.
+    vltava = take_over(kafka, vltava_import_leave_behind="replica-differences")
     (current, stale), (controller,) = vltava.brokers, vltava.controllers
     current.start()
     controller.start()
