@@ -102,7 +102,7 @@ impl CleanedUpTo {
 pub struct CleaningStats {
     pub bytes_read: u64,
     pub bytes_written: u64,
-    /// The number of distinct keys in the mapped section.
+    /// The number of distinct keys in the offset map.
     pub keys: usize,
     /// The total size of the cleaned segments, before and after cleaning.
     pub bytes_before: u64,
@@ -117,6 +117,8 @@ pub struct CleaningPass {
     options: CleanerOptions,
     now: TimestampMs,
     map: OffsetMap,
+    /// The map has tombstones of the clean section.
+    has_expired_tombstones: bool,
     /// The end of the mapped section.
     mapped_end: Offset,
     /// Only tombstones and markers below this offset may be removed: see [`CleaningPass::keep_deletions_from`].
@@ -170,14 +172,14 @@ impl CleaningPass {
         now: TimestampMs,
         seeds: [u64; 2],
     ) -> Self {
-        let dirty_offsets = range.end_offset.value() - range.first_dirty_offset.value();
-        let map = OffsetMap::new(options.map, u64::try_from(dirty_offsets).unwrap_or(0), seeds);
+        let map = OffsetMap::new(options.map, range.dirty_offsets(), seeds);
         let mut pass = Self {
             log,
             range,
             options,
             now,
             map,
+            has_expired_tombstones: false,
             mapped_end: range.end_offset,
             replicated_offset: Offset(i64::MAX),
             phase: Phase::Done,
@@ -267,7 +269,7 @@ impl CleaningPass {
         // Skip groups without batches: recovery identifies the sources of a cleaned segment by its last batch.
         groups.retain(|group| sizes[group.clone()].iter().any(|segment| segment.bytes > 0));
         self.groups = Some(groups);
-        self.clean_first_group(self.transactions_from(self.log.segments[0].base_offset))
+        self.clean_first_group(self.transactions())
     }
 
     fn clean_first_group(&self, transactions: CleanedTransactions) -> Phase {
@@ -279,8 +281,8 @@ impl CleaningPass {
         self.groups.as_ref()?.front().cloned()
     }
 
-    fn transactions_from(&self, offset: Offset) -> CleanedTransactions {
-        CleanedTransactions::new(&self.log.aborted, offset)
+    fn transactions(&self) -> CleanedTransactions {
+        CleanedTransactions::new(&self.log.aborted, self.log.segments[0].base_offset)
     }
 
     /// The number of segments that begin below the offset, excluding the active segment, which is never cleaned.
@@ -316,8 +318,7 @@ impl CleaningPass {
             let next_epoch = self.log.epochs.epoch_of(batch.header.next_offset());
             let ends_epoch = next_epoch.is_some_and(|next| batch.header.partition_leader_epoch < next);
             let is_last = ends_epoch || batch.end == last_batch_end;
-            let is_replicated = batch.header.next_offset() <= self.replicated_offset;
-            let context = BatchContext { is_discardable, is_last, is_replicated, now: self.now };
+            let context = BatchContext { is_discardable, is_last, ..self.context_of(&batch.header) };
             let kept = self.clean_batch(&batch, context)?;
             output.is_changed |= kept.as_ref() != Some(&batch.bytes);
             output.drops_marker |= batch.header.is_control() && kept.is_none();
@@ -331,6 +332,11 @@ impl CleaningPass {
         self.stats.bytes_written += cleaned.len() as u64;
         self.phase = Phase::Clean { cursor, transactions, output: Some(output) };
         Ok(None)
+    }
+
+    fn context_of(&self, batch: &BatchHeader) -> BatchContext {
+        let is_replicated = batch.next_offset() <= self.replicated_offset;
+        BatchContext { is_discardable: false, is_last: false, is_replicated, now: self.now }
     }
 
     /// The cleaned batch, or `None` if the batch is removed.

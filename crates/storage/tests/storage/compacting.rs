@@ -193,6 +193,45 @@ fn a_tombstone_stays_for_delete_retention_after_its_first_cleaning() {
     assert_eq!(show(&log), "1:b=1 3:c=1 4:~=end");
 }
 
+/// The checkpoint is that of the log directory, where an operator may have put a less compacted copy of the log.
+#[test]
+fn a_checkpoint_that_is_too_high_revives_no_deleted_key() {
+    for keys in [1000, 2] {
+        let Fixture { directory: _directory, mut log } = fixture();
+        for words in ["a=1 b=1", "c=1 d=1", "a= b=", "c=", "e=1"] {
+            append(&mut log, words);
+        }
+        roll(&mut log);
+        let mut cleaned = Offset(8);
+        append(&mut log, "e=2");
+        roll(&mut log);
+        for day in 0..4 {
+            let now = TimestampMs(NOW.value() + day * DAY);
+            let pass = begin(&log, Some(cleaned), keys, now);
+            cleaned = run(&mut log, pass, now).expect("cleaned");
+            assert_eq!(Vec::from_iter(Model::values(&stored(&log)).into_keys()), b"de~", "{}", show(&log));
+        }
+        assert_eq!(show(&log), "3:d=1 8:~=end 9:e=2 10:~=end");
+    }
+}
+
+#[test]
+fn expired_tombstones_that_fill_the_map_only_delay_the_dirty_section() {
+    let Fixture { directory: _directory, mut log } = fixture();
+    append(&mut log, "a= b= c= d= e=");
+    roll(&mut log);
+    let mut cleaned = compact(&mut log, None, NOW);
+    append(&mut log, "f=1 f=2");
+    roll(&mut log);
+    let later = TimestampMs(NOW.value() + DAY);
+    let ends = [(); 4].map(|()| {
+        let pass = begin(&log, Some(cleaned), 2, later);
+        cleaned = run(&mut log, pass, later).expect("cleaned");
+        cleaned.value()
+    });
+    assert_eq!((ends, show(&log).as_str()), ([5, 5, 6, 8], "5:~=end 7:f=2 8:~=end"));
+}
+
 /// A replica that has not stored the tombstone would keep the deleted record forever.
 #[test]
 fn a_tombstone_stays_until_every_replica_has_it() {

@@ -1,4 +1,7 @@
 //! The first phase of a pass: maps each key in the dirty section to its latest offset.
+//!
+//! It also maps the expired tombstones of the clean section, so that no earlier value outlives them. There is one if the
+//! checkpoint is too high, as it is for a log that an operator has replaced with a less compacted copy.
 
 use vltava_protocol::batch::records;
 
@@ -8,10 +11,7 @@ use crate::cleaner::transactions::CleanedTransactions;
 
 impl CleaningPass {
     pub(super) fn begin_mapping(&self) -> Phase {
-        let first_dirty = self.range.first_dirty_offset;
-        let segment = self.log.segments.partition_point(|segment| segment.base_offset <= first_dirty);
-        let cursor = Cursor { segment: segment.saturating_sub(1), position: 0 };
-        Phase::Map { cursor, transactions: self.transactions_from(first_dirty) }
+        Phase::Map { cursor: Cursor { segment: 0, position: 0 }, transactions: self.transactions() }
     }
 
     pub(super) fn map_step(
@@ -25,12 +25,9 @@ impl CleaningPass {
             return Ok(None);
         };
         for batch in chunk.batches(&self.log)? {
-            if batch.header.last_offset() < self.range.first_dirty_offset {
-                continue;
-            }
             let is_discardable = batch.is_discardable(&mut transactions)?;
             if !is_discardable && !batch.header.is_control() && !self.map_batch(&batch)? {
-                self.mapped_end = batch.header.base_offset;
+                self.mapped_end = batch.header.base_offset.max(self.range.first_dirty_offset);
                 self.phase = self.begin_cleaning();
                 return Ok(None);
             }
@@ -41,24 +38,28 @@ impl CleaningPass {
 
     /// Returns false if the map cannot take all keys of the batch.
     pub(super) fn map_batch(&mut self, batch: &ReadBatch) -> Result<bool, CleaningError> {
-        if batch.header.record_count == 0 {
+        let (header, first_dirty) = (&batch.header, self.range.first_dirty_offset);
+        let offset = header.base_offset;
+        let has_expired = offset < first_dirty && self.context_of(header).is_past_horizon(header);
+        if header.record_count == 0 || header.last_offset() < first_dirty && !has_expired {
             return Ok(true);
         }
-        let offset = batch.header.base_offset;
+        if has_expired {
+            self.map.reserve(self.range.dirty_offsets() + u64::from(header.record_count.unsigned_abs()));
+        }
         let failed = |error| CleaningError::Batch { offset, error };
         for record in records(&batch.bytes, MAX_UNCOMPRESSED_BYTES).map_err(failed)? {
             let record = record.map_err(failed)?;
-            let Some(key) = record.key else { continue };
-            if record.offset < self.range.first_dirty_offset {
-                continue;
-            }
+            let is_dirty = first_dirty <= record.offset;
+            let Some(key) = record.key.filter(|_| is_dirty || has_expired && record.value.is_none()) else { continue };
             if self.map.put(&key, record.offset).is_err() {
-                // This batch's keys that are already in the map do no harm: their records are past the mapped section,
-                // and are kept.
-                let is_progress = self.range.first_dirty_offset < offset;
+                // This batch's dirty keys that are already in the map do no harm: their records are past the mapped
+                // section, and are kept.
+                let is_progress = first_dirty < offset || self.has_expired_tombstones;
                 let too_small = CleaningError::MapTooSmall { offset, keys: self.map.capacity() };
                 return if is_progress { Ok(false) } else { Err(too_small) };
             }
+            self.has_expired_tombstones |= !is_dirty;
         }
         Ok(true)
     }
