@@ -102,6 +102,30 @@ def test_the_offsets_of_kafkas_dead_letters_are_trusted_by_default(address):
     assert redrive(queue) == {"sent": 1, "duplicates": 1}
 
 
+@pytest.mark.parametrize(("name", "copy"), [("offset", None), ("content", "job")])
+def test_kafkas_dead_letter_is_no_duplicate_of_one_from_an_earlier_topic(address, name, copy):
+    queue = Queue(address, name).create()
+    dead = letter(queue, 0, copy, **{"vltava.copied": "false"})
+    for _ in range(2):
+        queue.shell.run(f"produce {name} job")
+        for expected in ("sent", "duplicates", "duplicates"):
+            queue.produce([dead], f"dlq.{name}")
+            assert redrive(queue, f"--allow-topic {name}") == {expected: 1}
+        assert values(queue) == ["job", "job"]
+        queue.shell.run(f"topics delete {name}")
+        queue.shell.run(f"topics create {name} --partitions 1")
+
+
+def test_kafkas_dead_letter_is_no_duplicate_of_one_whose_offset_had_no_record(address):
+    queue = Queue(address, "refilled").create()
+    dead = letter(queue, 1, None, **{"vltava.copied": "false"})
+    queue.produce([dead, dead], "dlq.refilled")
+    assert redrive(queue, "--skip-failed") == {"skipped": 1, "duplicates": 1}
+    queue.shell.run("produce refilled done job")
+    queue.produce([dead], "dlq.refilled")
+    assert redrive(queue) == {"sent": 1}
+
+
 def test_what_cannot_be_sent_is_named(address):
     queue = Queue(address, "gone").create()
     queue.produce([letter(queue, 7, None, **{"vltava.copied": "false"}), letter(queue, 1, "b", topic="absent"),

@@ -7,6 +7,7 @@
 mod clients;
 mod destinations;
 mod letter;
+mod origins;
 mod positions;
 mod reader;
 mod sender;
@@ -29,6 +30,7 @@ use crate::place::Place;
 pub use clients::Clients;
 use destinations::Destinations;
 use letter::{DUPLICATE_WINDOW, Duplicates, Letter};
+use origins::Origins;
 use positions::Positions;
 use reader::{Reader, log_ranges, offsets_at};
 use sender::Sender;
@@ -211,16 +213,17 @@ impl Redrive<'_> {
             let offsets = log.start.max(wanted.start - DUPLICATE_WINDOW)..wanted.end;
             let (mut reader, mut duplicates, mut start) =
                 (Reader::new(self.clients, topic, index, offsets)?, Duplicates::default(), wanted.start);
+            let mut origins = positions.origins(index, position);
             while let Some((records, next)) = reader.next().await? {
                 for (records, end) in self.transactions(&records, next) {
-                    let is_wanted = |offset| wanted.contains(&offset) && unsent.contains(offset);
-                    let verdicts = self.judge(records, &is_wanted, &mut duplicates, notices).await?;
+                    let verdicts =
+                        self.judge(records, &wanted, &unsent, &mut duplicates, &mut origins, notices).await?;
                     let before = unsent.clone();
                     remove_done(&mut unsent, start..end, &verdicts);
                     start = start.max(end);
                     if unsent != before {
                         let last = if end < position { before_position.as_ref() } else { records.last() };
-                        let mut position = vec![positions.record(index, unsent.position, last)];
+                        let mut position = vec![positions.record(index, unsent.position, last, &origins)];
                         if before.has_gaps() || unsent.has_gaps() || !positions.gaps(index).is_empty() {
                             position.push(positions.gaps_record(index, unsent.encode_gaps()?));
                         }
@@ -249,16 +252,26 @@ impl Redrive<'_> {
     async fn judge<'r>(
         &mut self,
         records: &'r [ConsumerRecord],
-        is_wanted: &(impl Fn(i64) -> bool + Sync),
+        wanted: &Range<i64>,
+        unsent: &Unsent,
         duplicates: &mut Duplicates,
+        origins: &mut Origins,
         notices: &mut dyn Notices,
     ) -> anyhow::Result<Vec<(Letter<'r>, Verdict)>> {
         let mut verdicts = Vec::new();
         for record in records {
             let Some(letter) = Letter::of_group(record, &self.request.queue) else { continue };
-            let (is_duplicate, offset) = (duplicates.check(&letter), letter.record.offset.0);
+            let offset = letter.record.offset.0;
+            if let Some((partition, _)) = letter.source.as_ref().filter(|_| letter.is_kafkas())
+                && let Some(topic_id) = self.sources.topic_id(&mut self.admin, partition).await?
+                && offset < origins.since(topic_id)
+                && !unsent.contains(offset)
+            {
+                continue;
+            }
+            let is_duplicate = duplicates.check(&letter);
             let is_distrusted = letter.is_unverifiable() && !self.trusts_offsets;
-            let verdict = if !is_wanted(offset) {
+            let verdict = if !wanted.contains(&offset) || !unsent.contains(offset) {
                 continue;
             } else if is_duplicate && !is_distrusted {
                 Verdict::Duplicate
@@ -278,6 +291,9 @@ impl Redrive<'_> {
                     Err(cause) => self.fail(&letter, &cause, notices)?,
                 }
             };
+            if matches!(verdict, Verdict::Skip) && letter.is_unverifiable() {
+                origins.forget();
+            }
             let is_unverified = matches!(verdict, Verdict::Send(_)) && letter.is_unverifiable();
             if is_unverified && !std::mem::replace(&mut self.has_named_unverified, true) {
                 notices.notice(format!(

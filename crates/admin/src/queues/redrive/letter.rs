@@ -42,9 +42,13 @@ impl<'a> Letter<'a> {
         self.is_copy || self.record.key.is_some() || self.record.value.is_some()
     }
 
+    pub const fn is_kafkas(&self) -> bool {
+        self.topic_id.is_none() && !self.is_copy
+    }
+
     /// Whether nothing can show that the record at its source offset is that of a recreated topic.
     pub const fn is_unverifiable(&self) -> bool {
-        self.source.is_some() && self.topic_id.is_none() && !self.has_copy()
+        self.source.is_some() && self.is_kafkas() && !self.has_copy()
     }
 
     /// Its partition and offset, as `--skip` takes them.

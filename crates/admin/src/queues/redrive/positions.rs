@@ -13,6 +13,7 @@ use vltava_client::{Admin, ConsumerRecord, ProducerRecord, RecordHeader};
 use vltava_types::{TimestampMs, TopicId};
 
 use super::clients::Clients;
+use super::origins::Origins;
 use super::reader::{Reader, log_ranges};
 use crate::Notices;
 use crate::inventory::REDRIVE_SUFFIX;
@@ -22,6 +23,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The header of a position with `OFFSET:TIMESTAMP` of the last dead letter before it.
 const LAST_LETTER: &str = "last-letter";
+
+/// The header of a position with its [`Origins`].
+const ORIGINS: &str = "origins";
 
 /// Ends the key of the offsets before a position that are still unsent. See [`super::unsent`]. Earlier releases ignore such
 /// a key, and overwrite the position.
@@ -33,6 +37,7 @@ pub struct Positions {
     topic_id: String,
     queue: String,
     offsets: BTreeMap<i32, i64>,
+    origins: BTreeMap<i32, String>,
     /// The last positions under other topic ids.
     others: BTreeMap<i32, (i64, LastLetter)>,
     /// The topic ids of those positions.
@@ -49,9 +54,18 @@ struct LastLetter {
 
 impl Positions {
     pub fn new(queue: &str, dead_letter_topic: &str, topic_id: TopicId) -> Self {
-        let (topic, (offsets, others, other_ids, gaps)) =
+        let (topic, (offsets, origins, others, other_ids, gaps)) =
             (format!("{dead_letter_topic}{REDRIVE_SUFFIX}"), Default::default());
-        Self { topic, topic_id: topic_id.to_string(), queue: queue.to_owned(), offsets, others, other_ids, gaps }
+        Self {
+            topic,
+            topic_id: topic_id.to_string(),
+            queue: queue.to_owned(),
+            offsets,
+            origins,
+            others,
+            other_ids,
+            gaps,
+        }
     }
 
     /// Reads up to the high watermark, and so waits for the outcome of open transactions.
@@ -84,6 +98,7 @@ impl Positions {
                 let malformed = || format!("offset {} of {} is not a position", record.offset, self.topic);
                 if topic_id == self.topic_id {
                     self.offsets.insert(partition, offset.with_context(malformed)?);
+                    self.origins.insert(partition, header(&record, ORIGINS).unwrap_or_default().to_owned());
                 } else {
                     let offset = offset.unwrap_or(0);
                     self.other_ids.insert(partition, topic_id.to_owned());
@@ -134,13 +149,22 @@ impl Positions {
         Ok(position)
     }
 
-    pub fn record(&self, partition: i32, offset: i64, last: Option<&ConsumerRecord>) -> ProducerRecord {
-        let (key, value) =
-            (Some(format!("{}:{}:{partition}", self.topic_id, self.queue).into()), Some(offset.to_string().into()));
-        let last = last.map(|last| format!("{}:{}", last.offset.0, last.timestamp.0));
-        let headers =
-            Vec::from_iter(last.map(|last| RecordHeader { key: LAST_LETTER.into(), value: Some(last.into()) }));
-        ProducerRecord { topic: self.topic.clone(), partition: Some(0), timestamp: None, key, value, headers }
+    pub fn record(
+        &self,
+        partition: i32,
+        offset: i64,
+        last: Option<&ConsumerRecord>,
+        origins: &Origins,
+    ) -> ProducerRecord {
+        let last = last.map(|last| (LAST_LETTER, format!("{}:{}", last.offset.0, last.timestamp.0)));
+        let headers = last.into_iter().chain(Some((ORIGINS, origins.encode())).filter(|(_, value)| !value.is_empty()));
+        let headers = headers.map(|(key, value)| RecordHeader { key: key.into(), value: Some(value.into()) }).collect();
+        ProducerRecord { headers, ..self.plain_record(partition, "", offset.to_string()) }
+    }
+
+    /// `position` is that of [`Self::get`].
+    pub fn origins(&self, partition: i32, position: i64) -> Origins {
+        Origins::new(position, self.origins.get(&partition).map_or("", String::as_str))
     }
 
     /// The unsent offsets of the stored position that [`Self::get`] goes by.
@@ -150,8 +174,13 @@ impl Positions {
     }
 
     pub fn gaps_record(&self, partition: i32, gaps: String) -> ProducerRecord {
-        let key = format!("{}:{}:{partition}{UNSENT}", self.topic_id, self.queue);
-        ProducerRecord { key: Some(key.into()), value: Some(gaps.into()), ..self.record(partition, 0, None) }
+        self.plain_record(partition, UNSENT, gaps)
+    }
+
+    fn plain_record(&self, partition: i32, key_suffix: &str, value: String) -> ProducerRecord {
+        let key = Some(format!("{}:{}:{partition}{key_suffix}", self.topic_id, self.queue).into());
+        let (topic, value) = (self.topic.clone(), Some(value.into()));
+        ProducerRecord { topic, partition: Some(0), timestamp: None, key, value, headers: vec![] }
     }
 
     /// The topic id and the partition in a key of this queue.
@@ -165,13 +194,16 @@ impl LastLetter {
     /// Without the header, only the clocks of the command and the brokers show that a dead letter is newer.
     fn of(position: &ConsumerRecord, offset: i64) -> Self {
         let named = || {
-            let value = position.headers.iter().find(|header| header.key == LAST_LETTER)?.value.as_deref()?;
-            let (offset, timestamp) = std::str::from_utf8(value).ok()?.split_once(':')?;
+            let (offset, timestamp) = header(position, LAST_LETTER)?.split_once(':')?;
             let timestamp = TimestampMs(timestamp.parse().ok()?);
             Some(Self { offset: offset.parse().ok()?, timestamps: timestamp..=timestamp })
         };
         named().unwrap_or(Self { offset: offset - 1, timestamps: TimestampMs(0)..=position.timestamp })
     }
+}
+
+fn header<'a>(record: &'a ConsumerRecord, name: &str) -> Option<&'a str> {
+    std::str::from_utf8(record.headers.iter().find(|header| header.key == name)?.value.as_deref()?).ok()
 }
 
 fn number<N: std::str::FromStr>(bytes: &[u8]) -> Option<N> {

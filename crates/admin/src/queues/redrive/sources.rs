@@ -1,6 +1,6 @@
 //! Restores the record of a dead letter, from its copy or from its source partition.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
@@ -20,6 +20,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Default)]
 pub struct Sources {
     topics: BTreeMap<String, Option<(TopicId, usize)>>,
+    /// The topics that are hidden from the user.
+    denied: BTreeSet<String>,
     /// The last fetch and its first offset. Dead letters often come in runs.
     cached: Option<(Partition, Offset, Fetched)>,
 }
@@ -31,18 +33,25 @@ impl Sources {
         admin: &mut Admin,
         (topic, index): &Partition,
     ) -> anyhow::Result<Option<String>> {
-        if !self.topics.contains_key(topic) {
-            let found = match find_topic(admin, topic).await {
-                Err(error) if is_denied(&error) => {
-                    return Ok(Some(format!("the user lacks Read and Write on {}", topic.escape_debug())));
-                }
-                found => found?,
-            };
-            self.topics.insert(topic.clone(), found);
+        if !self.topics.contains_key(topic) && !self.denied.contains(topic) {
+            admin.restart_time_limit();
+            match find_topic(admin, topic).await {
+                Err(error) if is_denied(&error) => _ = self.denied.insert(topic.clone()),
+                found => _ = self.topics.insert(topic.clone(), found?),
+            }
+        }
+        if self.denied.contains(topic) {
+            return Ok(Some(format!("the user lacks Read and Write on {}", topic.escape_debug())));
         }
         let exists =
             self.topics[topic].is_some_and(|(_, count)| usize::try_from(*index).is_ok_and(|index| index < count));
         Ok((!exists).then(|| format!("{}-{index} does not exist", topic.escape_debug())))
+    }
+
+    /// The present id of the topic, unless [`Self::refuse_missing`] refuses the partition.
+    pub async fn topic_id(&mut self, admin: &mut Admin, partition: &Partition) -> anyhow::Result<Option<TopicId>> {
+        let refusal = self.refuse_missing(admin, partition).await?;
+        Ok(self.topics.get(&partition.0).copied().flatten().filter(|_| refusal.is_none()).map(|(id, _)| id))
     }
 
     /// The inner error says why the record can never be sent. It gets a new timestamp, or retention might delete it at once.
