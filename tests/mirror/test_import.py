@@ -455,7 +455,7 @@ def test_a_segment_that_is_lost_from_a_cleaned_log_is_told_from_compaction(new_k
     nodes = [*vltava.controllers, *vltava.brokers]
     for node in nodes:
         node.start()
-    cause = "table-0. Broker 1 lacks the value at offset 4, which broker 2 has"
+    cause = "table-0. Broker 1 lacks the record at offset 4, which broker 2 has"
     wait_for("the refusal", lambda: any(cause in node.log_text() for node in nodes), TIMEOUT)
     vltava.destroy()
     assert checksums(kafka) == originals
@@ -469,6 +469,40 @@ def test_a_segment_that_is_lost_from_a_cleaned_log_is_told_from_compaction(new_k
     # Kafka's checkpoint calls the copy compacted.
     wait_for("compaction", lambda: set(values(vltava, "table")) <= set(before), TIMEOUT, 0.5)
     assert {key: value for _, key, value in values(vltava, "table")} == {key: value for _, key, value in before}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("end", ["stopped", "killed"])
+def test_a_gap_inside_a_segment_is_refused_if_another_replica_has_its_records(new_kafka, take_over, end):
+    kafka, topics = new_kafka(brokers=2, separate_controller=True).start(), ["orders", "table"]
+    for topic, policy in zip(topics, ["delete", "compact"], strict=True):
+        run_vltava("kafka-topics", "--bootstrap-server", kafka.bootstrap, "--create", "--topic", topic,
+                   "--replica-assignment", "1:2", "--config", f"cleanup.policy={policy}")
+        produce(kafka, topic, [{"key": b"%d" % step, "value": b"x"} for step in range(5)], batch_num_messages=1)
+    before = [values(kafka, topic) for topic in topics]
+    for node in [*reversed(kafka.brokers), *kafka.controllers] if end == "stopped" else []:
+        node.stop()
+    kafka.destroy()
+    # As a follower stores the log of a leader that has lost a segment, and as the cleaner merges its neighbours.
+    segments = [kafka.brokers[0].data / f"{topic}-0" / f"{0:020}.log" for topic in topics]
+    for path in segments:
+        contents = path.read_bytes()
+        path.write_bytes(contents[:len(contents) // 5 * 2] + contents[len(contents) // 5 * 3:])
+
+    originals, vltava = checksums(kafka), take_over(kafka)
+    for node in vltava.brokers:
+        node.start()
+    said = refusal(vltava.controllers[0])
+    assert "orders-0. Broker 1 has fewer bytes from offset 0 to 4 than broker 2" in said
+    assert "table-0. Broker 1 lacks the record at offset 2, which broker 2 has" in said
+    vltava.destroy()
+    assert checksums(kafka) == originals
+
+    # Without another replica, the records after the gap are all that is left.
+    vltava = take_over(kafka, vltava_import_lost_nodes="2")
+    del vltava.brokers[1]
+    vltava.start()
+    assert [values(vltava, topic) for topic in topics] == [records[:2] + records[3:] for records in before]
 
 
 @pytest.mark.long

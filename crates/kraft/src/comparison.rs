@@ -1,125 +1,142 @@
-//! Tells the gaps that Kafka's cleaner has left between segments from segments that were lost.
+//! Finds the records that one replica of a partition has lost and another still has.
 //!
-//! The cleaner removes a record only if its key has a later one. So the last record of a key must be in no replica's gap,
-//! unless it is a tombstone and that replica has nothing left of the key. Likewise, a replica that has records of a
-//! transaction must have its marker.
+//! Where no cleaner has been, replicas have the same batches, so [`Replicas::compare_sizes`] needs only their sizes.
+//! Elsewhere, [`KeyComparison`] needs every record's key.
 
-mod search;
+mod keys;
+mod page;
+mod table;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use vltava_replication::EpochCache;
 use vltava_types::{BrokerId, Offset};
 
-use crate::LogEnd;
-pub use search::{Found, KeyHash, LastRecord, MAX_KEYS, Marker, Query, Search};
+pub use keys::KeyComparison;
+pub use page::{Content, Entry, MAX_PAGE_ENTRIES, Page};
 
-/// What one replica lacks between its segments.
+/// One bit for each replica, in the order of their ids.
+type ReplicaSet = u64;
+
+pub const MAX_REPLICAS: usize = ReplicaSet::BITS as usize;
+
+/// What a replica knows without reading its records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Gaps {
-    pub offsets: Vec<Range<Offset>>,
+pub struct Summary {
+    /// Those that the replica should have.
+    pub offsets: Range<Offset>,
+    /// Those among them that the operator already knows to be missing, in order.
+    pub reported_gaps: Vec<Range<Offset>>,
+    /// The cleaner may have changed the batches below this offset.
+    pub cleaned_below: Offset,
     pub epochs: EpochCache,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Differences {
-    /// One for each replica that has any.
-    pub lacks: BTreeMap<BrokerId, Lack>,
-    /// Of all replicas, unless `lacks` is empty.
-    pub ends: BTreeMap<BrokerId, LogEnd>,
-}
-
-/// A record that the cleaner keeps, and that a replica lacks.
+/// The more certain kinds come first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Lack {
-    /// Then the other replica may be the faulty one: it may have missed the key's deletion.
-    pub is_value: bool,
-    pub offset: Offset,
-    pub present_on: BrokerId,
+pub enum Lack {
+    /// A tombstone or a marker, although the replica has the records that it applies to.
+    Ending(Offset),
+    /// A record that the cleaner keeps. The other replica may be the faulty one, if it has missed a tombstone or a marker.
+    Record(Offset),
+    /// Some batches from `start` on and below `end`.
+    Bytes { start: Offset, end: Offset },
 }
 
-/// Compares the replicas of one partition. `gaps` are of those that have any. `ask` runs a [`Search`] in a replica's log.
-pub async fn compare<E, F: Future<Output = Result<Found, E>>>(
-    replicas: &[BrokerId],
-    gaps: &BTreeMap<BrokerId, Gaps>,
-    ask: impl Fn(BrokerId, Query) -> F,
-) -> Result<Differences, E> {
-    let base = Query { epochs: newest_epochs(gaps), ..Query::default() };
-    let mut differences = Differences::default();
-    for &replica in replicas {
-        let mut offsets = gaps_of_others(gaps, replica);
-        while !offsets.is_empty() {
-            let candidates = ask(replica, Query { offsets: offsets.clone(), ..base.clone() }).await?;
-            let (keys, markers) = (Vec::from_iter(candidates.last.into_keys()), candidates.markers);
-            if !keys.is_empty() || !markers.is_empty() {
-                // The replica may be behind, so another one may have a later record.
-                let (query, mut found) = (Query { keys, markers, ..base.clone() }, BTreeMap::new());
-                for &id in replicas {
-                    found.insert(id, ask(id, query.clone()).await?);
-                }
-                query.keys.iter().for_each(|key| differences.check_key(*key, &found, gaps));
-                for (&id, found) in &found {
-                    let lack = |marker: &Marker| Lack { is_value: false, offset: marker.offset, present_on: replica };
-                    found.markers.iter().for_each(|marker| differences.add(id, lack(marker)));
-                    differences.ends.insert(id, found.end);
-                }
-            }
-            let next = candidates.resume_at.unwrap_or(Offset(i64::MAX));
-            offsets.retain_mut(|range| {
-                range.start = range.start.max(next);
-                range.start < range.end
-            });
-        }
+/// For each replica, one thing that it lacks, and a replica that has it.
+pub type Lacks = BTreeMap<BrokerId, (Lack, BrokerId)>;
+
+/// The replicas of one partition, without the records that only former leaders have.
+#[derive(Debug)]
+pub struct Replicas(Vec<(BrokerId, Summary)>);
+
+impl Replicas {
+    /// `None` for more than [`MAX_REPLICAS`].
+    #[must_use]
+    pub fn new(mut summaries: BTreeMap<BrokerId, Summary>) -> Option<Self> {
+        let newest = newest_epochs(&summaries);
+        summaries.values_mut().for_each(|summary| summary.offsets.end = summary.shared_end(&newest));
+        summaries.retain(|_, summary| !summary.offsets.is_empty());
+        (summaries.len() <= MAX_REPLICAS).then(|| Self(summaries.into_iter().collect()))
     }
-    Ok(differences)
-}
 
-impl Differences {
-    fn check_key(&mut self, key: KeyHash, found: &BTreeMap<BrokerId, Found>, gaps: &BTreeMap<BrokerId, Gaps>) {
-        let records = found.iter().filter_map(|(id, found)| Some((found.last.get(&key)?, *id)));
-        let Some((record, present_on)) = records.max() else { return };
-        for (id, _) in gaps.iter().filter(|(_, gaps)| containing(&gaps.offsets, record.offset).is_some()) {
-            if !record.is_tombstone || found[id].last.get(&key).is_some_and(|last| !last.is_tombstone) {
-                self.add(*id, Lack { is_value: !record.is_tombstone, offset: record.offset, present_on });
+    /// The offsets whose positions [`Self::compare_sizes`] needs, in order.
+    #[must_use]
+    pub fn boundaries(&self) -> Vec<Offset> {
+        let ranges = self.summaries().flat_map(|summary| summary.reported_gaps.iter().chain([&summary.offsets]));
+        let cleaned_below = self.cleaned_below();
+        let offsets = BTreeSet::from_iter(ranges.flat_map(|it| [it.start, it.end]).map(|it| it.max(cleaned_below)));
+        if self.0.len() > 1 && offsets.len() > 1 { Vec::from_iter(offsets) } else { vec![] }
+    }
+
+    /// `positions` has the bytes that each replica stores before the batch of each of the [`Self::boundaries`].
+    pub fn compare_sizes(&self, positions: &BTreeMap<BrokerId, Vec<u64>>, lacks: &mut Lacks) {
+        let boundaries = self.boundaries();
+        for (index, (&start, &end)) in boundaries.iter().zip(boundaries.iter().skip(1)).enumerate() {
+            let size = |id| Some(positions.get(id)?.get(index + 1)?.saturating_sub(positions[id][index]));
+            let covering = self.0.iter().filter(|(_, summary)| summary.covers(start));
+            let sizes = Vec::from_iter(covering.map(|(id, _)| (size(id), *id)));
+            let Some(&(largest, present_on)) = sizes.iter().max() else { continue };
+            for (_, id) in sizes.into_iter().filter(|(size, _)| *size < largest) {
+                note(lacks, id, Lack::Bytes { start, end }, present_on);
             }
         }
     }
 
-    fn add(&mut self, replica: BrokerId, lack: Lack) {
-        self.lacks.entry(replica).and_modify(|known| *known = lack.min(*known)).or_insert(lack);
+    /// The most records that a [`KeyComparison`] would find in one replica. 0 if none is needed.
+    #[must_use]
+    pub fn compared_records(&self) -> u64 {
+        let start = self.summaries().map(|summary| summary.offsets.start).min().unwrap_or_default();
+        let end = self.summaries().map(|summary| summary.offsets.end).max().unwrap_or_default();
+        if self.0.len() > 1 && start < self.cleaned_below() { end.value().abs_diff(start.value()) } else { 0 }
     }
+
+    fn summaries(&self) -> impl Iterator<Item = &Summary> {
+        self.0.iter().map(|(_, summary)| summary)
+    }
+
+    fn cleaned_below(&self) -> Offset {
+        self.summaries().map(|summary| summary.cleaned_below).max().unwrap_or_default()
+    }
+
+    fn ids(&self, set: ReplicaSet) -> impl Iterator<Item = BrokerId> {
+        self.0.iter().enumerate().filter(move |(index, _)| set >> index & 1 == 1).map(|(_, (id, _))| *id)
+    }
+}
+
+impl Summary {
+    fn covers(&self, offset: Offset) -> bool {
+        let gap = self.reported_gaps.get(self.reported_gaps.partition_point(|gap| gap.end <= offset));
+        self.offsets.contains(&offset) && gap.is_none_or(|gap| offset < gap.start)
+    }
+
+    /// Where the replica would truncate its log to follow a leader with these epochs (KIP-279).
+    fn shared_end(&self, leader: &EpochCache) -> Offset {
+        let mut end = self.offsets.end;
+        for own in self.epochs.entries().iter().rev().filter(|own| own.start_offset < self.offsets.end) {
+            match leader.end_offset_for(own.epoch, end) {
+                Some(found) if found.epoch != own.epoch => end = own.start_offset,
+                found => return found.map_or(end, |found| end.min(found.end_offset)),
+            }
+        }
+        end
+    }
+}
+
+fn note(lacks: &mut Lacks, replica: BrokerId, lack: Lack, present_on: BrokerId) {
+    let found = (lack, present_on);
+    lacks.entry(replica).and_modify(|known| *known = found.min(*known)).or_insert(found);
 }
 
 /// A replica that has copied a compacted log may know only a later start of an epoch, or none.
-fn newest_epochs(gaps: &BTreeMap<BrokerId, Gaps>) -> EpochCache {
-    let latest = |gaps: &Gaps| gaps.epochs.latest().map(|entry| entry.epoch);
-    let newest = gaps.values().map(latest).max();
-    let caches = gaps.values().filter(|gaps| Some(latest(gaps)) == newest);
-    let mut entries = Vec::from_iter(caches.flat_map(|gaps| gaps.epochs.entries()).copied());
+fn newest_epochs(summaries: &BTreeMap<BrokerId, Summary>) -> EpochCache {
+    let latest = |summary: &Summary| summary.epochs.latest().map(|entry| entry.epoch);
+    let newest = summaries.values().map(latest).max();
+    let caches = summaries.values().filter(|summary| Some(latest(summary)) == newest);
+    let mut entries = Vec::from_iter(caches.flat_map(|summary| summary.epochs.entries()).copied());
     entries.sort_by_key(|entry| (entry.epoch, entry.start_offset));
     EpochCache::from_entries(entries)
-}
-
-/// Those where the replica may have records, in order and without overlaps.
-fn gaps_of_others(gaps: &BTreeMap<BrokerId, Gaps>, replica: BrokerId) -> Vec<Range<Offset>> {
-    let own = gaps.get(&replica).map_or(&[][..], |own| &own.offsets);
-    let is_own = |range: &&Range<Offset>| containing(own, range.start).is_some_and(|gap| range.end <= gap.end);
-    let mut ranges = Vec::from_iter(gaps.values().flat_map(|gaps| &gaps.offsets).filter(|it| !is_own(it)).cloned());
-    ranges.sort_by_key(|range| range.start);
-    ranges.dedup_by(|next, previous| {
-        let overlaps = next.start <= previous.end;
-        if overlaps {
-            previous.end = previous.end.max(next.end);
-        }
-        overlaps
-    });
-    ranges
-}
-
-/// The ranges are in order.
-fn containing(ranges: &[Range<Offset>], offset: Offset) -> Option<&Range<Offset>> {
-    ranges.get(ranges.partition_point(|range| range.end <= offset)).filter(|range| range.start <= offset)
 }

@@ -2,7 +2,7 @@
 //!
 //! [`Replay`] turns one node's metadata log into [`KafkaMetadata`]. [`founder::decide`] says whose log the cluster takes,
 //! and [`KafkaMetadata::convert`] makes an image of it. [`InternalLog`] checks the records of the coordinators,
-//! and [`comparison`] the replicas of compacted topics.
+//! and [`comparison`] the replicas of each partition.
 //!
 //! No length in the input is trusted, and memory grows only with the bytes that were read.
 

@@ -16,7 +16,7 @@ pub enum Unsupported {
     DelegationTokens,
     /// Offsets that a log lacks although its topic is not compacted.
     MissingRecords,
-    /// Records that only some replicas of a compacted log have.
+    /// Records that only some replicas of a log have.
     ReplicaDifferences,
 }
 
@@ -99,7 +99,7 @@ impl Unsupported {
             Self::TieredSegments => "tiered segments",
             Self::DelegationTokens => "delegation tokens",
             Self::MissingRecords => "records that a log lacks",
-            Self::ReplicaDifferences => "differences between replicas of compacted topics",
+            Self::ReplicaDifferences => "differences between replicas",
         }
     }
 

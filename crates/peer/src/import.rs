@@ -5,29 +5,42 @@ use std::time::Duration;
 
 use tonic::{Request, Response, Status};
 use vltava_metadata::Endpoint;
-use vltava_types::BrokerId;
+use vltava_types::{BrokerId, TopicPartition};
 
 use crate::client::{NodeChannel, unary};
 use crate::connector::Connector;
+use crate::fields::{read_partition, write_topic_id};
 use crate::server::Routes;
 use crate::{CallError, Plane};
 
 use messages::import_client::ImportClient;
 use messages::import_server::{Import, ImportServer};
 use messages::{AnnounceResponse, PollRequest, PollResponse};
-pub use messages::{Announcement, Answer, EpochStart, LastRecord, LogRanges, Marker, OffsetRange, Question};
+pub use messages::{Announcement, Answer, Entry, EpochStart, Kind, OffsetRange, Question};
 
-/// Enough for a million records or gaps.
+/// Enough for a million entries or epochs.
 const MAX_MESSAGE_BYTES: usize = 32 << 20;
 
 /// Enough for the largest message on a slow link. Pings detect a dead connection sooner.
 const POLL_TIMEOUT: Duration = Duration::from_mins(10);
 
+impl Question {
+    #[must_use]
+    pub fn about(log: TopicPartition) -> Self {
+        Self { topic_id: write_topic_id(log), partition: log.partition.value(), ..Self::default() }
+    }
+
+    #[must_use]
+    pub fn log(&self) -> Option<TopicPartition> {
+        read_partition(&self.topic_id, self.partition).ok()
+    }
+}
+
 /// A voter's side.
 pub trait Handler: Send + Sync + 'static {
     fn announce(&self, announcement: Announcement);
 
-    fn poll(&self, node_id: BrokerId, answer: Option<Answer>) -> impl Future<Output = Option<Question>> + Send;
+    fn poll(&self, node_id: BrokerId, answers: Vec<Answer>) -> impl Future<Output = Vec<Question>> + Send;
 }
 
 /// Adds the service to the control plane.
@@ -51,9 +64,9 @@ impl Poller {
         Self(ImportClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES))
     }
 
-    pub async fn poll(&mut self, node_id: BrokerId, answer: Option<Answer>) -> Result<Option<Question>, CallError> {
-        let request = PollRequest { node_id: node_id.value(), answer };
-        Ok(unary(POLL_TIMEOUT, request, |request| self.0.poll(request)).await?.question)
+    pub async fn poll(&mut self, node_id: BrokerId, answers: Vec<Answer>) -> Result<Vec<Question>, CallError> {
+        let request = PollRequest { node_id: node_id.value(), answers };
+        Ok(unary(POLL_TIMEOUT, request, |request| self.0.poll(request)).await?.questions)
     }
 }
 
@@ -67,8 +80,8 @@ impl<H: Handler> Import for Service<H> {
     }
 
     async fn poll(&self, request: Request<PollRequest>) -> Result<Response<PollResponse>, Status> {
-        let PollRequest { node_id, answer } = request.into_inner();
-        Ok(Response::new(PollResponse { question: self.0.poll(BrokerId(node_id), answer).await }))
+        let PollRequest { node_id, answers } = request.into_inner();
+        Ok(Response::new(PollResponse { questions: self.0.poll(BrokerId(node_id), answers).await }))
     }
 }
 

@@ -6,6 +6,7 @@
 
 mod contents;
 mod linking;
+mod reading;
 mod unlinking;
 
 use std::collections::BTreeMap;

@@ -89,9 +89,9 @@ impl OffsetIndex {
         Ok(self.decode(self.file.read(index)?))
     }
 
-    /// The last entry whose offset is at most `offset`.
+    /// The last entry whose offset is at most `offset`. Kafka pads the index of an open segment with zeros.
     pub fn floor(&self, offset: i64) -> Result<Option<OffsetEntry>, StorageError> {
-        self.last_where(|entry| entry.offset <= offset)
+        self.last_where(|entry| entry.offset <= offset && entry.position > 0)
     }
 
     /// The first entry whose position is greater than `position`.

@@ -340,6 +340,11 @@ impl Segment {
         Scan::new(&self.file, position, end, read_ahead).in_order_from(self.base_offset)
     }
 
+    /// Scans to the end, from an indexed batch that is not after the one with `offset`.
+    pub fn scan_near(&self, offset: Offset, read_ahead: usize) -> Result<Scan<'_>, StorageError> {
+        Ok(self.scan(self.indexed_start(offset, self.size())?, self.size(), read_ahead))
+    }
+
     /// Whether this batch ends at or below the base offset of the next batch before the position `end`. This is the
     /// only check for a base offset that is too high: the CRC does not cover it, and compaction leaves legitimate gaps.
     pub fn is_in_order(&self, batch: &ScannedBatch, end: u64) -> Result<bool, StorageError> {
@@ -473,9 +478,8 @@ impl Segment {
 
     /// The end offset of the last batch that lies entirely below `offset`, or the base offset if there is none.
     pub fn end_below(&self, offset: Offset) -> Result<Offset, StorageError> {
-        let start = self.indexed_start(offset.plus(-1), self.size())?;
         let mut end_offset = self.base_offset;
-        let mut scan = self.scan(start, self.size(), Scan::SHORT);
+        let mut scan = self.scan_near(offset.plus(-1), Scan::SHORT)?;
         while let Some(batch) = scan.next()? {
             if batch.header.last_offset() >= offset {
                 break;
@@ -499,7 +503,7 @@ impl Segment {
     pub fn verify_largest_timestamp(&self) -> Result<(), StorageError> {
         let is_unverified = self.is_timestamp_unverified.load(Ordering::Relaxed);
         let Some(largest) = self.largest_timestamp().filter(|_| is_unverified) else { return Ok(()) };
-        let mut scan = self.scan(self.indexed_start(Offset(largest.offset), self.size())?, self.size(), Scan::SHORT);
+        let mut scan = self.scan_near(Offset(largest.offset), Scan::SHORT)?;
         while let Some(batch) = none_if_corrupt(scan.next())? {
             if largest.timestamp < batch.header.max_timestamp.value() && scan.crc_is_valid(&batch)? {
                 self.update_largest_timestamp(&batch.header);

@@ -1,9 +1,7 @@
-//! Replicas of random logs, which are compacted as Kafka does it and may lose a segment.
+//! Replicas of random logs, which are compacted as Kafka does it and may lose records.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
-use std::pin::pin;
-use std::task::{Context, Poll, Waker};
+use std::ops::Range;
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -11,9 +9,7 @@ use vltava_protocol::batch::{BatchBuilder, BatchHeader, ControlKind};
 use vltava_replication::{EpochCache, EpochEntry};
 use vltava_types::{BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
-use super::{Gaps, Search, compare};
-
-const SEGMENT_OFFSETS: i64 = 6;
+use super::{KeyComparison, Lack, Lacks, Page, Replicas, Summary};
 
 #[derive(Clone, Copy, Debug)]
 enum Entry {
@@ -24,14 +20,22 @@ enum Entry {
 #[derive(Clone, Debug)]
 struct Replica {
     entries: BTreeMap<i64, Entry>,
-    /// The first offset of epoch 2, if the replica has seen it.
-    second_epoch: Option<i64>,
+    /// The epochs after the first, each with its start.
+    epochs: Vec<(i32, i64)>,
+    start: i64,
     end: i64,
+    cleaned_below: i64,
 }
 
 impl Replica {
     fn of(entries: &[Entry]) -> Self {
-        Self { entries: (0..).zip(entries.iter().copied()).collect(), second_epoch: None, end: entries.len() as i64 }
+        let (end, entries) = (entries.len() as i64, (0..).zip(entries.iter().copied()).collect());
+        Self { entries, epochs: vec![], start: 0, end, cleaned_below: i64::MAX }
+    }
+
+    fn without(mut self, offsets: Range<i64>) -> Self {
+        self.entries.retain(|offset, _| !offsets.contains(offset));
+        self
     }
 
     /// `None` while the transaction is open.
@@ -77,22 +81,27 @@ impl Replica {
         });
     }
 
-    fn last_segment(&self) -> Offset {
-        Offset(self.end - self.end % SEGMENT_OFFSETS)
+    fn summary(&self) -> Summary {
+        let entry = |(epoch, start)| EpochEntry { epoch: LeaderEpoch(epoch), start_offset: Offset(start) };
+        Summary {
+            offsets: Offset(self.start)..Offset(self.end),
+            reported_gaps: vec![],
+            cleaned_below: Offset(self.cleaned_below),
+            epochs: EpochCache::from_entries([(1, 0)].into_iter().chain(self.epochs.clone()).map(entry)),
+        }
     }
 
-    fn gaps(&self) -> Gaps {
-        let bases = (1..=self.end / SEGMENT_OFFSETS).map(|index| index * SEGMENT_OFFSETS);
-        let end_below = |base| self.entries.range(base - SEGMENT_OFFSETS..base).next_back().map(|(it, _)| it + 1);
-        let gaps = bases.map(|base| Offset(end_below(base).unwrap_or(base - SEGMENT_OFFSETS))..Offset(base));
-        let starts = (1..).zip([0].into_iter().chain(self.second_epoch));
-        let epochs = starts.map(|(epoch, start)| EpochEntry { epoch: LeaderEpoch(epoch), start_offset: Offset(start) });
-        Gaps { offsets: gaps.filter(|gap| !gap.is_empty()).collect(), epochs: EpochCache::from_entries(epochs) }
+    fn page(&self, start: Offset) -> Page {
+        let mut page = Page::starting_at(start);
+        let _ = self.entries.keys().try_for_each(|offset| {
+            let bytes = self.builder(*offset).build();
+            page.add(&BatchHeader::parse(&bytes).expect("valid"), &bytes)
+        });
+        page.finish(Offset(self.end))
     }
 
     fn builder(&self, offset: i64) -> BatchBuilder {
-        let epoch = if self.second_epoch.is_some_and(|start| start <= offset) { 2 } else { 1 };
-        let plain = BatchBuilder::new().base_offset(Offset(offset)).leader_epoch(LeaderEpoch(epoch));
+        let plain = BatchBuilder::new().base_offset(Offset(offset));
         let of =
             |batch: BatchBuilder, id| batch.producer(ProducerId(id), ProducerEpoch(0), Sequence(0)).transactional();
         match self.entries[&offset] {
@@ -110,24 +119,26 @@ impl Replica {
     }
 }
 
-/// Each as the replica that lacks a record, its offset, and a replica that has it.
-fn differences(replicas: &[Replica]) -> Vec<(i32, i64, i32)> {
-    let ids = Vec::from_iter((0..).map(BrokerId).take(replicas.len()));
-    let gaps = ids.iter().copied().zip(replicas.iter().map(Replica::gaps)).collect();
-    let ask = |id: BrokerId, query| {
-        let (replica, mut search) = (&replicas[id.value() as usize], Search::new(query));
-        let _ = replica.entries.range(search.start().value()..).try_for_each(|(offset, _)| {
-            let bytes = replica.builder(*offset).build();
-            search.batch(&BatchHeader::parse(&bytes).expect("valid"), &bytes)
-        });
-        std::future::ready(Ok::<_, Infallible>(search.finish(replica.last_segment())))
+/// Each as the replica that lacks something, the first offset in question, and a replica that has it.
+fn differences(logs: &[Replica]) -> Vec<(i32, i64, i32)> {
+    differences_with(logs, Replica::summary)
+}
+
+fn differences_with(logs: &[Replica], summary: impl Fn(&Replica) -> Summary) -> Vec<(i32, i64, i32)> {
+    let logs = BTreeMap::from_iter((0..).map(BrokerId).zip(logs));
+    let replicas = Replicas::new(logs.iter().map(|(id, log)| (*id, summary(log))).collect()).expect("few replicas");
+    let positions = |log: &Replica| {
+        Vec::from_iter(replicas.boundaries().iter().map(|offset| log.entries.range(..offset.value()).count() as u64))
     };
-    match pin!(compare(&ids, &gaps, ask)).poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(Ok(found)) => {
-            found.lacks.iter().map(|(id, lack)| (id.0, lack.offset.0, lack.present_on.0)).collect()
-        }
-        Poll::Pending => unreachable!("every answer is ready"),
+    let (mut lacks, mut keys) = (Lacks::new(), KeyComparison::new(&replicas));
+    replicas.compare_sizes(&logs.iter().map(|(id, log)| (*id, positions(log))).collect(), &mut lacks);
+    while replicas.compared_records() > 0
+        && let Some(wanted) = Some(keys.advance(&mut lacks)).filter(|wanted| !wanted.is_empty())
+    {
+        wanted.into_iter().for_each(|(id, start)| keys.receive(id, logs[&id].page(start)));
     }
+    let start = |(Lack::Ending(start) | Lack::Record(start) | Lack::Bytes { start, .. })| start;
+    lacks.into_iter().map(|(id, (lack, other))| (id.0, start(lack).value(), other.0)).collect()
 }
 
 /// Every transaction ends.
@@ -158,54 +169,104 @@ proptest! {
     }
 
     #[test]
-    fn a_lost_segment_is_found_if_it_changes_the_table(entries in entries(), ends in [0..43_i64, 0..43], lost in 0..7_i64) {
+    fn lost_records_are_found_if_they_change_the_table(
+        entries in entries(), ends in [0..43_i64, 0..43], horizon in 0..43_i64, start in 0..42_i64, count in 1..12_i64
+    ) {
         let mut replicas = [(); 2].map(|()| Replica::of(&entries));
-        replicas.iter_mut().zip(ends).for_each(|(replica, end)| replica.compact(end, 0));
-        let is_lost = |offset: &i64| offset / SEGMENT_OFFSETS == lost;
-        let intact = replicas[0].clone();
-        replicas[0].entries.retain(|offset, _| !is_lost(offset));
-        let (found, is_changed) = (differences(&replicas), replicas[0].table() != replicas[1].table());
-        prop_assert!(!is_changed || found.iter().any(|(id, offset, _)| *id == 0 && is_lost(offset)), "{found:?}");
-        // A lost marker is a difference in itself, and exposes aborted records that the other replica has removed.
-        if !intact.entries.iter().any(|(offset, entry)| is_lost(offset) && matches!(entry, Entry::Marker { .. })) {
+        replicas.iter_mut().zip(ends).for_each(|(replica, end)| replica.compact(end, horizon));
+        let ([intact, other], lost) = (replicas, start..start + count);
+        let damaged = intact.clone().without(lost.clone());
+        let is_changed = damaged.table() != other.table();
+        let found = differences(&[damaged, other]);
+        prop_assert!(!is_changed || !found.is_empty());
+        // A lost marker or tombstone is a difference in itself, and may be one that the other replica has removed.
+        if intact.entries.range(lost.clone()).all(|(_, entry)| matches!(entry, Entry::Record { is_tombstone: false, .. })) {
             prop_assert_eq!(found.len(), usize::from(is_changed));
+            prop_assert!(found.iter().all(|(id, offset, _)| *id == 0 && lost.contains(offset)), "{found:?}");
         }
+    }
+
+    #[test]
+    fn a_replica_that_is_behind_reveals_every_lost_value_that_it_has(
+        entries in entries(), end in 0..43_i64, lag in 0..43_i64, lost in 0..42_i64
+    ) {
+        let (mut damaged, behind) = (Replica::of(&entries), Replica::of(&entries[..lag as usize]));
+        damaged.compact(end, 0);
+        let is_needed = lost < lag && damaged.table().values().any(|(offset, _)| *offset == lost);
+        let found = differences(&[damaged.without(lost..lost + 1), behind]);
+        prop_assert!(!is_needed || found == [(0, lost, 1)], "{found:?}");
+    }
+
+    #[test]
+    fn without_compaction_every_lost_record_that_another_replica_has_is_found(
+        starts in [0..20_i64, 0..20, 0..20], ends in [10..40_i64, 10..40, 10..40], lost in 0..40_i64
+    ) {
+        let mut replicas = [0, 1, 2].map(|index| {
+            let whole = Replica::of(&vec![value(0); ends[index] as usize]).without(0..starts[index]);
+            Replica { start: starts[index], cleaned_below: 0, ..whole }
+        });
+        let is_lost = replicas[0].entries.remove(&lost).is_some();
+        let is_elsewhere = replicas.iter().any(|replica| replica.entries.contains_key(&lost));
+        let lacking = Vec::from_iter(differences(&replicas).into_iter().map(|(id, ..)| id));
+        prop_assert_eq!(lacking, Vec::from_iter((is_lost && is_elsewhere).then_some(0)));
     }
 }
 
+fn distinct(count: u8) -> Replica {
+    Replica::of(&Vec::from_iter((0..count).map(value)))
+}
+
 #[test]
-fn a_replica_that_is_behind_still_reveals_a_lost_segment() {
-    let entries = Vec::from_iter((0..30).map(|offset| value(if offset == 9 { 99 } else { offset % 15 })));
-    let (mut damaged, mut behind) = (Replica::of(&entries), Replica::of(&entries[..12]));
-    damaged.entries.retain(|offset, _| !(6..12).contains(offset));
-    assert_eq!(differences(&[damaged.clone(), behind.clone()]), [(0, 9, 1)]);
-    behind.entries.remove(&9);
-    assert_eq!(differences(&[damaged, behind]), []);
+fn a_lost_record_is_found_in_a_transaction_whose_marker_no_replica_has() {
+    let record = Entry::Record { key: 0, is_tombstone: false, producer: Some(7) };
+    let entries = [record, Entry::Marker { producer: 7, commits: true }, value(1)];
+    assert_eq!(differences(&[Replica::of(&entries).without(0..2), Replica::of(&entries[..1])]), [(0, 0, 1)]);
 }
 
 #[test]
 fn every_replica_that_lacks_a_record_is_named() {
-    let replicas = [1, 2, 1].map(|lost| {
-        let mut replica = Replica::of(&Vec::from_iter((0..20).map(value)));
-        replica.entries.retain(|offset, _| offset / SEGMENT_OFFSETS != lost);
-        replica
-    });
-    assert_eq!(differences(&replicas), [(0, 6, 1), (1, 12, 2), (2, 6, 1)]);
+    let replicas = [6, 12, 6].map(|lost| distinct(20).without(lost..lost + 6));
+    assert_eq!(differences(&replicas), [(0, 6, 1), (1, 12, 0), (2, 6, 1)]);
+}
+
+#[test]
+fn a_gap_that_the_operator_has_accepted_hides_no_other() {
+    let summary = |log: &Replica| {
+        let reported_gaps = Vec::from_iter((!log.entries.contains_key(&2)).then_some(Offset(2)..Offset(4)));
+        Summary { reported_gaps, ..log.summary() }
+    };
+    for cleaned_below in [0, i64::MAX] {
+        let intact = Replica { cleaned_below, ..distinct(9) };
+        let damaged = intact.clone().without(2..4);
+        assert_eq!(differences_with(&[damaged.clone(), intact.clone()], summary), []);
+        assert_eq!(differences_with(&[damaged.without(4..5), intact], summary), [(0, 4, 1)]);
+    }
+}
+
+#[test]
+fn a_topic_that_is_no_longer_compacted_may_differ_only_where_a_cleaner_has_been() {
+    let whole = Replica { cleaned_below: 0, ..Replica::of(&[0, 1, 0, 0, 0, 0].map(value)) };
+    let cleaned = Replica { cleaned_below: 3, ..whole.clone() }.without(0..1);
+    assert_eq!(differences(&[cleaned.clone(), whole.clone()]), []);
+    assert_eq!(differences(&[cleaned.clone().without(1..2), whole.clone()]), [(0, 1, 1)]);
+    assert_eq!(differences(&[cleaned.without(3..4), whole]), [(0, 3, 1)]);
 }
 
 #[test]
 fn records_that_only_a_former_leader_has_are_no_difference() {
-    let mut leader = Replica { second_epoch: Some(4), ..Replica::of(&[value(0); 12]) };
+    let mut leader = Replica { epochs: vec![(3, 4)], ..Replica::of(&[value(0); 12]) };
     leader.compact(12, 0);
     let former = Replica::of(&[0, 0, 0, 0, 1, 2].map(value));
     assert_eq!(differences(&[leader.clone(), former.clone()]), []);
-    assert_eq!(differences(&[Replica { second_epoch: None, ..leader }, former]), [(0, 4, 1)]);
+    let twice = Replica { epochs: vec![(2, 3)], ..Replica::of(&[0, 0, 0, 3, 1, 2].map(value)) };
+    assert_eq!(differences(&[leader.clone(), twice]), []);
+    assert_eq!(differences(&[Replica { epochs: vec![], ..leader }, former]), [(0, 4, 1)]);
 }
 
 #[test]
 fn an_epoch_begins_where_any_current_replica_has_seen_it() {
-    let mut leader = Replica { second_epoch: Some(4), ..Replica::of(&[value(0); 12]) };
+    let mut leader = Replica { epochs: vec![(2, 4)], ..Replica::of(&[value(0); 12]) };
     leader.compact(12, 0);
-    let copy = Replica { second_epoch: Some(11), ..leader.clone() };
+    let copy = Replica { epochs: vec![(2, 11)], ..leader.clone() };
     assert_eq!(differences(&[leader, copy, Replica::of(&[0, 0, 0, 0, 1, 2].map(value))]), []);
 }

@@ -1,10 +1,9 @@
 //! Examines a directory of Kafka without changing it. That reads only the ends of each segment.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::{ControlFlow, Range};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use bytes::Bytes;
 use vltava_host::fs::{self, FileExt as _};
 use vltava_protocol::batch::{BatchError, BatchHeader, HEADER_SIZE};
 use vltava_replication::EpochCache;
@@ -17,7 +16,6 @@ use crate::log_dir::{
     CLEAN_SHUTDOWN_FILE, CLEANER_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LOG_START_CHECKPOINT,
     RECOVERY_POINT_CHECKPOINT, numbered_file, strip_unique_suffix,
 };
-use crate::scan::Scan;
 use crate::segment::{DELETED_SUFFIX, LOG_SUFFIX, OFFSET_INDEX_SUFFIX, SWAP_SUFFIX, Segment, TIME_INDEX_SUFFIX};
 use crate::{
     METADATA_TOPIC_DIRECTORY, MetaProperties, OffsetCheckpoint, PartitionName, StorageError, partition_metadata,
@@ -57,7 +55,7 @@ pub struct Contents {
     pub logs: Vec<KafkaLog>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct KafkaLog {
     pub partition: PartitionName,
@@ -69,12 +67,12 @@ pub struct KafkaLog {
     pub(super) log_start_offset: Offset,
     /// Where the log starts by Kafka's checkpoints. That is below `log_start_offset` if the first segments are gone.
     pub(super) recorded_start_offset: Offset,
-    is_clean: bool,
+    pub(super) is_clean: bool,
     /// The base offsets of the indexes without a segment.
     orphans: BTreeSet<Offset>,
     pub(super) recovery_point: Offset,
     pub(super) high_watermark: Offset,
-    cleaned_below: Option<Offset>,
+    pub(super) cleaned_below: Option<Offset>,
 }
 
 /// Offsets that a log lacks, although they were not deleted.
@@ -179,25 +177,6 @@ impl KafkaLog {
             found.push(Gap { offsets: offsets.start.max(self.log_start_offset)..offsets.end, kind });
         }
         Ok(found)
-    }
-
-    /// Visits the batches from the segment with `offset` on. Corrupt ones are left to recovery.
-    pub fn read(
-        &self,
-        offset: Offset,
-        mut visit: impl FnMut(&BatchHeader, &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), StorageError> {
-        let first = self.segments.range(..=offset).next_back().map_or(offset, |(base_offset, _)| *base_offset);
-        for (&base_offset, _) in self.segments.range(first..) {
-            let segment = Segment::for_reading(&self.directory, base_offset)?;
-            let mut scan = segment.scan(0, segment.size(), Scan::LONG);
-            while let Some(batch) = none_if_corrupt(scan.next())? {
-                if scan.crc_is_valid(&batch)? && visit(&batch.header, &scan.copy(&batch)?).is_break() {
-                    return Ok(());
-                }
-            }
-        }
-        Ok(())
     }
 
     /// The offsets between one segment's last batch and the next segment. A corrupt segment is left to recovery.

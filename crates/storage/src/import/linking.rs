@@ -4,8 +4,7 @@
 //! empty batch, and where recovery would see lost records. So each gap gets a segment with such a batch. The caller
 //! has reported those that may be lost records ([`KafkaLog::gaps`]).
 //!
-//! The cleaner's checkpoint is left out. If the operator has replaced a log with a less compacted copy, the cleaner would
-//! remove tombstones below that offset, and keep their values.
+//! The cleaner's checkpoint is left out. It is too high for a log that the operator has replaced with a less compacted copy.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -123,6 +123,36 @@ fn leftover_files_tell_a_compacted_segment_from_a_lost_one() {
     }
 }
 
+#[test]
+fn a_log_is_read_up_to_damage_that_kafka_had_not_flushed() {
+    let size = batch(0, 2, 1).len();
+    for (is_clean, is_torn, expected) in [
+        (true, false, (8, 8, vec![0, 4, 6])),
+        (false, false, (8, 2, vec![0])),
+        (true, true, (8, 8, vec![0, 4, 6])),
+        (false, true, (2, 2, vec![0])),
+    ] {
+        let root = tempfile::tempdir().expect("a temporary directory");
+        write_kafka(root.path(), &[(0, &[0, 2]), (4, &[4, 6])], is_clean);
+        edit(&root.path().join(format!("orders-0/{:020}.log", 0)), |bytes| match is_torn {
+            true => bytes[size..].fill(0),
+            false => bytes[2 * size - 1] ^= 1,
+        });
+        let contents = KafkaDirectory::new(root.path(), true).expect("readable").examine().expect("examined");
+        let (log, mut offsets) = (&contents.logs[0], vec![]);
+        let reached = log.read(Offset(0), |header, _| {
+            offsets.push(header.base_offset.value());
+            std::ops::ControlFlow::Continue(())
+        });
+        assert_eq!(
+            (log.end_offset().expect("readable").value(), reached.expect("readable").value(), offsets),
+            expected
+        );
+        let positions = [0, 1, 2, 4, 7, 8, 9].map(|offset| log.position_of(Offset(offset)).expect("readable") as usize);
+        assert_eq!(positions, [0, 0, 1, 2, 3, 4, 4].map(|batches| batches * size));
+    }
+}
+
 #[tokio::test]
 async fn a_lost_first_segment_does_not_pass_for_a_deletion() {
     for (is_clean, checkpointed) in [(true, None), (false, None), (true, Some(3)), (false, Some(1))] {

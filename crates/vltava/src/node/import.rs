@@ -8,6 +8,7 @@
 //!
 //! The metadata directory is completed last. Until then, each start repeats these steps.
 
+mod answers;
 mod comparison;
 mod examination;
 mod questions;

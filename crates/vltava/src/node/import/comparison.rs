@@ -1,51 +1,46 @@
-//! Runs [`vltava_kraft::comparison`]: the voter that forms the quorum asks, and the brokers read their logs.
+//! Runs [`vltava_kraft::comparison`] on the voter that forms the quorum. The brokers' side is [`super::answers`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
+use anyhow::Context as _;
 use futures::future::try_join_all;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
-use vltava_kraft::comparison::{self, Differences, Found, Gaps, Lack, LastRecord, Marker, Query, Search};
-use vltava_kraft::{Converted, LogEnd, Unsupported};
-use vltava_peer::import::{self as wire, Answer, EpochStart, LogRanges, OffsetRange, Question};
-use vltava_replication::{EpochCache, EpochEntry};
-use vltava_storage::StorageError;
-use vltava_types::{BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicId, TopicPartition, Uuid};
+use tokio::sync::Semaphore;
+use vltava_kraft::comparison::{KeyComparison, Lack, Lacks, MAX_PAGE_ENTRIES, MAX_REPLICAS, Replicas, Summary};
+use vltava_kraft::{Converted, Unsupported};
+use vltava_peer::import::{Answer, Question};
+use vltava_types::{BrokerId, TopicPartition};
 
 use super::Examination;
+use super::answers::{page_from_wire, summary_from_wire};
 use super::questions::Questions;
 
-/// Each may hold [`comparison::MAX_KEYS`] keys of every replica.
-const CONCURRENT_PARTITIONS: usize = 4;
+const CONCURRENT_PARTITIONS: usize = 128;
 
-/// Fails if a replica lacks a record that the cleaner keeps.
-pub(super) async fn check(examination: &Examination, questions: &Questions) -> anyhow::Result<()> {
+/// Bounds the memory: the keys of two large logs are compared at a time, or those of many small ones.
+const CONCURRENT_RECORDS: usize = 2 * MAX_PAGE_ENTRIES;
+
+/// Fails if a replica lacks records that another one has. `left` counts the partitions that are not compared yet.
+pub(super) async fn check(examination: &Examination, questions: &Questions, left: &AtomicUsize) -> anyhow::Result<()> {
     let Examination { metadata, options, lost, .. } = examination;
     if options.left_behind.contains(&Unsupported::ReplicaDifferences) {
-        tracing::warn!("the import does not compare the replicas of compacted topics");
+        tracing::warn!("the import does not compare the replicas");
         return Ok(());
     }
-    let (hosts, mut partitions) = (&metadata.hosts() - lost, BTreeMap::new());
+    let (hosts, mut partitions) = (&metadata.hosts() - lost, vec![]);
     for (topic, id, replicas) in metadata.assignments() {
         let replicas = Vec::from_iter(replicas.iter().copied().filter(|replica| hosts.contains(replica)));
         if replicas.len() > 1 {
-            partitions.insert(id, (format!("{topic}-{}", id.partition), replicas));
+            partitions.push(Partition { name: format!("{topic}-{}", id.partition), id, replicas });
         }
     }
-    let brokers = BTreeSet::from_iter(partitions.values().flat_map(|(_, replicas)| replicas).copied());
-    let answers = try_join_all(brokers.iter().map(|broker| questions.ask(*broker, Question::default()))).await?;
-    let mut gaps = BTreeMap::<TopicPartition, BTreeMap<BrokerId, Gaps>>::new();
-    for (broker, answer) in brokers.into_iter().zip(answers) {
-        for (id, of_log) in answer.gaps.into_iter().map(from_wire) {
-            if partitions.get(&id).is_some_and(|(_, replicas)| replicas.contains(&broker)) {
-                gaps.entry(id).or_default().insert(broker, of_log);
-            }
-        }
-    }
-    let partitions = &partitions;
-    let comparisons = stream::iter(gaps).map(|(id, gaps)| async move {
-        let (name, replicas) = &partitions[&id];
-        let found = comparison::compare(replicas, &gaps, |broker, query| ask(questions, broker, id, query)).await?;
-        anyhow::Ok((!found.lacks.is_empty()).then(|| describe(name, &found)))
+    left.store(partitions.len(), Ordering::Relaxed);
+    let records = &Semaphore::new(CONCURRENT_RECORDS);
+    let comparisons = stream::iter(partitions).map(|partition| async move {
+        let difference = partition.compare(questions, records).await;
+        left.fetch_sub(1, Ordering::Relaxed);
+        difference.with_context(|| format!("cannot compare the replicas of {}", partition.name))
     });
     let differences: Vec<_> = comparisons.buffer_unordered(CONCURRENT_PARTITIONS).try_collect().await?;
     let mut found = Converted::default();
@@ -55,97 +50,78 @@ pub(super) async fn check(examination: &Examination, questions: &Questions) -> a
     examination.check(&found)
 }
 
-fn describe(partition: &str, Differences { lacks, ends }: &Differences) -> String {
-    let lack = |(id, Lack { is_value, offset, present_on }): (_, &Lack)| match is_value {
-        true => format!(
-            "Broker {id} lacks the value at offset {offset}, which broker {present_on} has. Either broker {id} has lost a \
-             segment, or broker {present_on} was once out of sync for longer than delete.retention.ms and has missed the \
-             key's deletion."
+struct Partition {
+    name: String,
+    id: TopicPartition,
+    replicas: Vec<BrokerId>,
+}
+
+impl Partition {
+    /// Describes the differences, if there are any.
+    async fn compare(&self, questions: &Questions, records: &Semaphore) -> anyhow::Result<Option<String>> {
+        let question = Question::about(self.id);
+        let to_all = |question: Question| self.replicas.iter().map(move |broker| (*broker, question.clone()));
+        let summaries = ask_each(questions, to_all(question.clone()), summary_from_wire).await?;
+        let replicas = Replicas::new(summaries.clone()).with_context(|| {
+            let skip = Unsupported::ReplicaDifferences;
+            format!("there are more than {MAX_REPLICAS}. Add {skip} to vltava.import.leave.behind")
+        })?;
+        let mut lacks = Lacks::new();
+        let positions_of = Vec::from_iter(replicas.boundaries().iter().map(|offset| offset.value()));
+        if !positions_of.is_empty() {
+            let asked = to_all(Question { positions_of, ..question.clone() });
+            replicas.compare_sizes(&ask_each(questions, asked, |answer| answer.positions).await?, &mut lacks);
+        }
+        if let count @ 1.. = replicas.compared_records() {
+            let _permits = records.acquire_many(count.min(MAX_PAGE_ENTRIES as u64) as u32).await?;
+            let mut keys = KeyComparison::new(&replicas);
+            while let Some(wanted) = Some(keys.advance(&mut lacks)).filter(|wanted| !wanted.is_empty()) {
+                let asked = wanted
+                    .into_iter()
+                    .map(|(broker, start)| (broker, Question { page_start: Some(start.value()), ..question.clone() }));
+                for (broker, page) in ask_each(questions, asked, page_from_wire).await? {
+                    keys.receive(broker, page);
+                }
+            }
+        }
+        Ok((!lacks.is_empty()).then(|| describe(&self.name, &lacks, &summaries)))
+    }
+}
+
+async fn ask_each<T>(
+    questions: &Questions,
+    asked: impl Iterator<Item = (BrokerId, Question)>,
+    read: fn(Answer) -> T,
+) -> anyhow::Result<BTreeMap<BrokerId, T>> {
+    let ask = |(broker, question)| async move { anyhow::Ok((broker, read(questions.ask(broker, question).await?))) };
+    try_join_all(asked.map(ask)).await.map(BTreeMap::from_iter)
+}
+
+fn describe(partition: &str, lacks: &Lacks, summaries: &BTreeMap<BrokerId, Summary>) -> String {
+    let lack = |(id, (lack, other)): (_, &(Lack, BrokerId))| match lack {
+        Lack::Ending(offset) => {
+            format!(
+                "Broker {id} is faulty: it lacks the tombstone or marker at offset {offset}, which broker {other} has."
+            )
+        }
+        Lack::Record(offset) => format!(
+            "Broker {id} lacks the record at offset {offset}, which broker {other} has. Either broker {id} has lost it, or \
+             broker {other} was once out of sync for longer than delete.retention.ms and has missed a tombstone or marker."
         ),
-        false => format!(
-            "Broker {id} is faulty: it lacks the tombstone or marker at offset {offset}, which broker {present_on} has."
+        Lack::Bytes { start, end } => format!(
+            "Broker {id} has fewer bytes from offset {start} to {} than broker {other}. It has lost records, unless the \
+             topic was once compacted.",
+            end.plus(-1)
         ),
     };
-    let end = |(id, end): (_, &LogEnd)| format!("offset {} in epoch {} on broker {id}", end.offset, end.epoch);
+    let end = |(id, summary): (_, &Summary)| {
+        let epoch = summary.epochs.epoch_of(summary.offsets.end.plus(-1)).map_or(-1, |epoch| epoch.0);
+        format!("offset {} in epoch {epoch} on broker {id}", summary.offsets.end)
+    };
     format!(
-        "compaction does not explain those of {partition}. {} The logs end at {}. Stop the faulty broker, move its \
-         {partition} out of log.dirs, and keep it. In its place, put a backup or a copy of a replica that lacks nothing \
-         and ends no earlier",
+        "those of {partition}. {} The logs end at {}. Stop the faulty broker, move its {partition} out of log.dirs, and \
+         keep it. In its place, put a backup or a copy of a replica that lacks nothing and ends no earlier",
         Vec::from_iter(lacks.iter().map(lack)).join(" "),
-        Vec::from_iter(ends.iter().map(end)).join(", ")
+        Vec::from_iter(summaries.iter().map(end)).join(", ")
     )
-}
-
-async fn ask(questions: &Questions, broker: BrokerId, id: TopicPartition, query: Query) -> anyhow::Result<Found> {
-    let Query { offsets, keys, markers, epochs } = query;
-    let (log, markers) = (Some(to_wire(id, &Gaps { offsets, epochs })), markers_to_wire(markers));
-    let answer = questions.ask(broker, Question { id: 0, log, keys, markers }).await?;
-    let last = |it: wire::LastRecord| (it.key, LastRecord { offset: Offset(it.offset), is_tombstone: it.is_tombstone });
-    Ok(Found {
-        last: answer.records.into_iter().map(last).collect(),
-        markers: markers_from_wire(answer.markers),
-        resume_at: answer.resume_at.map(Offset),
-        end: LogEnd { epoch: answer.last_epoch, offset: answer.end_offset },
-    })
-}
-
-/// May read a whole log.
-pub(super) fn answer(examination: &Examination, question: Question) -> Answer {
-    let empty = Answer { question_id: question.id, ..Answer::default() };
-    let Some((id, Gaps { offsets, epochs })) = question.log.map(from_wire) else {
-        return Answer { gaps: examination.compaction_gaps.iter().map(|(id, it)| to_wire(*id, it)).collect(), ..empty };
-    };
-    let query = Query { offsets, keys: question.keys, markers: markers_from_wire(question.markers), epochs };
-    let record = |(key, LastRecord { offset, is_tombstone })| wire::LastRecord { key, offset: offset.0, is_tombstone };
-    match search(examination, id, query) {
-        Ok(found) => Answer {
-            records: found.last.into_iter().map(record).collect(),
-            markers: markers_to_wire(found.markers),
-            resume_at: found.resume_at.map(Offset::value),
-            last_epoch: found.end.epoch,
-            end_offset: found.end.offset,
-            ..empty
-        },
-        Err(error) => Answer { error: Some(error.to_string()), ..empty },
-    }
-}
-
-fn search(examination: &Examination, id: TopicPartition, query: Query) -> Result<Found, StorageError> {
-    let mut logs = examination.contents.iter().flat_map(|contents| &contents.logs);
-    let Some(log) = logs.find(|log| (log.topic_id, log.partition.partition) == (id.topic_id, id.partition)) else {
-        return Ok(Found::default());
-    };
-    let mut search = Search::new(query);
-    log.read(search.start(), |header, bytes| search.batch(header, bytes))?;
-    Ok(search.finish(log.segments.keys().next_back().copied().unwrap_or_default()))
-}
-
-fn to_wire(id: TopicPartition, Gaps { offsets, epochs }: &Gaps) -> LogRanges {
-    let start = |it: &EpochEntry| EpochStart { epoch: it.epoch.0, start_offset: it.start_offset.value() };
-    LogRanges {
-        topic_id: id.topic_id.0.0.to_vec().into(),
-        partition: id.partition.value(),
-        offsets: offsets.iter().map(|it| OffsetRange { start: it.start.value(), end: it.end.value() }).collect(),
-        epochs: epochs.entries().iter().map(start).collect(),
-    }
-}
-
-/// A malformed topic id names no topic.
-fn from_wire(log: LogRanges) -> (TopicPartition, Gaps) {
-    let topic_id = TopicId(Uuid(log.topic_id[..].try_into().unwrap_or_default()));
-    let entry = |it: EpochStart| EpochEntry { epoch: LeaderEpoch(it.epoch), start_offset: Offset(it.start_offset) };
-    let offsets = log.offsets.into_iter().map(|it| Offset(it.start)..Offset(it.end)).collect();
-    let gaps = Gaps { offsets, epochs: EpochCache::from_entries(log.epochs.into_iter().map(entry)) };
-    (TopicPartition { topic_id, partition: PartitionIndex(log.partition) }, gaps)
-}
-
-fn markers_to_wire(markers: Vec<Marker>) -> Vec<wire::Marker> {
-    markers.into_iter().map(|it| wire::Marker { offset: it.offset.value(), producer_id: it.producer_id.0 }).collect()
-}
-
-fn markers_from_wire(markers: Vec<wire::Marker>) -> Vec<Marker> {
-    markers
-        .into_iter()
-        .map(|it| Marker { offset: Offset(it.offset), producer_id: ProducerId(it.producer_id) })
-        .collect()
 }

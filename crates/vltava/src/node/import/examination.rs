@@ -7,12 +7,12 @@ use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use vltava_broker::config::{BrokerConfig, HostPort};
 use vltava_host::fs;
-use vltava_kraft::comparison::Gaps;
 use vltava_kraft::{Adjustment, Converted, InternalLog, KafkaMetadata, LogEnd, Options, Replay, Unsupported};
 use vltava_storage::import::{Contents, Gap, GapKind, KafkaDirectory, KafkaLock, Stage};
 use vltava_storage::{METADATA_TOPIC_DIRECTORY, Survey};
 use vltava_types::{BrokerId, TopicPartition};
 
+use super::answers::Replica;
 use super::{REFUSED, explain_lock};
 
 /// A refusal lists no more causes.
@@ -28,8 +28,7 @@ pub struct Examination {
     pub metadata: KafkaMetadata,
     /// What this node's partitions add to the refusals and adjustments of the metadata.
     pub local: Converted,
-    /// The gaps that pass for the cleaner's, unless another replica shows otherwise.
-    pub(super) compaction_gaps: BTreeMap<TopicPartition, Gaps>,
+    pub(super) replicas: BTreeMap<TopicPartition, Replica>,
     pub(super) options: Options,
     pub(super) lost: BTreeSet<BrokerId>,
 }
@@ -59,21 +58,20 @@ impl Examination {
             left_behind: left_behind.context("vltava.import.leave.behind is invalid")?,
             min_insync_replicas: if config.roles.broker { config.replication.min_insync_replicas } else { 0 },
         };
-        let (mut local, mut compaction_gaps) = (Converted::default(), BTreeMap::new());
+        let (mut local, mut replicas) = (Converted::default(), BTreeMap::new());
         for log in contents.iter().flat_map(|contents| &contents.logs) {
             let topic = &log.partition.topic;
             if !vltava_kraft::is_left_out(topic) {
-                let (is_compacted, mut offsets) = (is_compacted(&config, &metadata, topic), vec![]);
+                let (cleanup_policy, mut reported_gaps) = (cleanup_policy(&config, &metadata, topic), vec![]);
+                let is_compacted = cleanup_policy.contains("compact");
                 for gap in log.gaps(metadata.is_tiered(topic))? {
                     report_gap(&log.directory, &gap, is_compacted, &options, &mut local);
-                    if gap.kind == GapKind::Cleaned || (gap.kind == GapKind::BetweenSegments && is_compacted) {
-                        offsets.push(gap.offsets);
+                    if gap.kind != GapKind::Cleaned && !(gap.kind == GapKind::BetweenSegments && is_compacted) {
+                        reported_gaps.push(gap.offsets);
                     }
                 }
-                if !offsets.is_empty() {
-                    let id = TopicPartition { topic_id: log.topic_id, partition: log.partition.partition };
-                    compaction_gaps.insert(id, Gaps { offsets, epochs: log.epochs.clone() });
-                }
+                let id = TopicPartition { topic_id: log.topic_id, partition: log.partition.partition };
+                replicas.insert(id, Replica { log: log.clone(), cleanup_policy, reported_gaps });
             }
             let Some(mut internal) = InternalLog::of(topic) else { continue };
             for (path, _) in log.segments.values() {
@@ -81,7 +79,7 @@ impl Examination {
             }
             internal.finish(&log.partition.to_string(), &options, &mut local);
         }
-        Ok(Self { config, directories, contents, metadata, local, compaction_gaps, options, lost })
+        Ok(Self { config, directories, contents, metadata, local, replicas, options, lost })
     }
 
     /// The image of this node's copy of the metadata. `min_insync_replicas` is the highest of the other brokers.
@@ -131,10 +129,10 @@ fn report_gap(directory: &Path, gap: &Gap, is_compacted: bool, options: &Options
     local.leave_behind(Unsupported::MissingRecords, format!("{lack}. {cause}: {REMEDY}"), options);
 }
 
-fn is_compacted(config: &BrokerConfig, metadata: &KafkaMetadata, topic: &str) -> bool {
+fn cleanup_policy(config: &BrokerConfig, metadata: &KafkaMetadata, topic: &str) -> String {
     let dynamic = metadata.topic_config(topic, "cleanup.policy", config.node_id, "log.cleanup.policy");
     let policy = dynamic.or(config.properties.get("log.cleanup.policy").map(String::as_str));
-    policy.is_some_and(|policy| policy.contains("compact"))
+    policy.unwrap_or("delete").to_owned()
 }
 
 /// Returns the directory of Kafka's metadata log.

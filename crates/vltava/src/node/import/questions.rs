@@ -1,6 +1,6 @@
 //! A voter's questions, which wait until their brokers fetch and answer them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
@@ -12,35 +12,37 @@ use vltava_types::BrokerId;
 
 const MAX_POLL_WAIT: Duration = Duration::from_secs(5);
 
-/// A question stays first in its queue until it is answered, so a broker that restarts gets it again.
+/// A question stays until it is answered, so a broker that restarts gets it again.
 #[derive(Default)]
 pub(super) struct Questions(watch::Sender<BTreeMap<BrokerId, Queue>>);
 
-type Queue = VecDeque<(Question, oneshot::Sender<Answer>)>;
+/// By id.
+type Queue = BTreeMap<u64, (Question, oneshot::Sender<Answer>)>;
 
 impl Questions {
     pub async fn ask(&self, broker: BrokerId, question: Question) -> anyhow::Result<Answer> {
         let (question, (sender, receiver)) = (Question { id: random::u64(), ..question }, oneshot::channel());
-        self.0.send_modify(|queues| queues.entry(broker).or_default().push_back((question, sender)));
+        self.0.send_modify(|queues| _ = queues.entry(broker).or_default().insert(question.id, (question, sender)));
         match receiver.await.context("the question was dropped")? {
-            Answer { error: Some(error), .. } => bail!("broker {broker} cannot read a log: {error}"),
+            Answer { error: Some(error), .. } => bail!("broker {broker} cannot read its log: {error}"),
             answer => Ok(answer),
         }
     }
 
-    /// Takes the broker's answer, and returns its next question.
-    pub async fn poll(&self, broker: BrokerId, answer: Option<Answer>) -> Option<Question> {
+    /// Takes the broker's answers, and returns all its other questions.
+    pub async fn poll(&self, broker: BrokerId, answers: Vec<Answer>) -> Vec<Question> {
         self.0.send_if_modified(|queues| {
-            if let Some((queue, answer)) = queues.get_mut(&broker).zip(answer)
-                && let Some((_, sender)) = queue.pop_front_if(|(question, _)| question.id == answer.question_id)
-            {
-                drop(sender.send(answer));
+            for answer in answers {
+                if let Some((_, sender)) = queues.get_mut(&broker).and_then(|it| it.remove(&answer.question_id)) {
+                    drop(sender.send(answer));
+                }
             }
             false
         });
         let mut queues = self.0.subscribe();
         let asked = queues.wait_for(|queues| queues.get(&broker).is_some_and(|queue| !queue.is_empty()));
-        Some(timeout(MAX_POLL_WAIT, asked).await.ok()?.ok()?[&broker].front()?.0.clone())
+        let Ok(Ok(queues)) = timeout(MAX_POLL_WAIT, asked).await else { return vec![] };
+        queues[&broker].values().map(|(question, _)| question.clone()).collect()
     }
 
     pub fn unanswered_by(&self) -> Vec<BrokerId> {

@@ -4,9 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
+use futures::stream::{self, StreamExt as _};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use vltava_broker::controller_listener::ControllerClients;
@@ -22,7 +24,7 @@ use vltava_quorum::recovery::has_recovered_node;
 use vltava_types::BrokerId;
 
 use super::questions::Questions;
-use super::{Examination, comparison};
+use super::{Examination, answers, comparison};
 use crate::node::{listen_for_nodes, voter_endpoint};
 
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -34,6 +36,8 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Bounds the memory for reports under made-up ids.
 const MAX_REPORTS: usize = 10_000;
+
+const CONCURRENT_ANSWERS: usize = 4;
 
 pub(super) struct Rendezvous {
     own: Report,
@@ -58,8 +62,8 @@ impl import::Handler for Inbox {
         }
     }
 
-    async fn poll(&self, node_id: BrokerId, answer: Option<Answer>) -> Option<Question> {
-        self.questions.poll(node_id, answer).await
+    async fn poll(&self, node_id: BrokerId, answers: Vec<Answer>) -> Vec<Question> {
+        self.questions.poll(node_id, answers).await
     }
 }
 
@@ -83,7 +87,8 @@ impl Rendezvous {
             // A voter may be unable to reach its own advertised address.
             let own_address = recorded.get(&config.node_id).map(|address| voter_endpoint(config, address));
             let others = voters.iter().filter(|voter| !config.roles.controller || Some(*voter) != own_address.as_ref());
-            let askers = others.map(|voter| Asker::Other(Poller::new(voter))).chain([Asker::Own(Arc::clone(&inbox))]);
+            let own = config.roles.controller.then(|| Asker::Own(Arc::clone(&inbox)));
+            let askers = others.map(|voter| Asker::Other(Poller::new(voter))).chain(own);
             tasks.extend(askers.map(|asker| task::spawn(keep_answering(asker, Arc::clone(examination)))));
         }
         Ok(Self { own, voters, inbox, tasks })
@@ -94,13 +99,15 @@ impl Rendezvous {
         if self.wait_for_reports(examination).await.is_none() {
             return Ok(None);
         }
-        let mut comparison = pin!(comparison::check(examination, &self.inbox.questions));
+        let left = AtomicUsize::default();
+        let mut comparison = pin!(comparison::check(examination, &self.inbox.questions, &left));
         loop {
             match timeout(LOG_INTERVAL, &mut comparison).await {
                 Ok(outcome) => break outcome?,
                 Err(_) => tracing::info!(
-                    "the import from Apache Kafka compares the replicas of compacted topics, and waits for brokers {}. \
-                     If one has stopped, start it again",
+                    "the import from Apache Kafka has the replicas of {} partitions left to compare, and waits for \
+                     brokers {}. If one has stopped, start it again",
+                    left.load(Ordering::Relaxed),
                     Vec::from_iter(self.inbox.questions.unanswered_by().iter().map(ToString::to_string)).join(", ")
                 ),
             }
@@ -156,18 +163,20 @@ enum Asker {
 }
 
 async fn keep_answering(mut asker: Asker, examination: Arc<Examination>) {
-    let (node_id, mut answer) = (examination.config.node_id, None);
+    let (node_id, mut answered) = (examination.config.node_id, vec![]);
     loop {
         let polled = match &mut asker {
-            Asker::Own(inbox) => Ok(inbox.questions.poll(node_id, answer.take()).await),
-            Asker::Other(poller) => poller.poll(node_id, answer.clone()).await,
+            Asker::Own(inbox) => Ok(inbox.questions.poll(node_id, std::mem::take(&mut answered)).await),
+            Asker::Other(poller) => poller.poll(node_id, answered.clone()).await,
         };
         match polled {
-            Ok(Some(question)) => {
-                let examination = Arc::clone(&examination);
-                answer = Some(task::blocking(move || comparison::answer(&examination, question)).await);
+            Ok(questions) => {
+                let answer = |question| {
+                    let examination = Arc::clone(&examination);
+                    task::blocking(move || answers::answer(&examination, &question))
+                };
+                answered = stream::iter(questions).map(answer).buffer_unordered(CONCURRENT_ANSWERS).collect().await;
             }
-            Ok(None) => answer = None,
             Err(error) => {
                 tracing::debug!(%error, "cannot fetch a voter's questions");
                 sleep(INTERVAL).await;
