@@ -244,12 +244,12 @@ def produce(connection: Connection, topic: str, partition: int, batch: bytes | N
     return produce_result(connection.call(PRODUCE, 3, produce_body(topic, partition, batch, acks, timeout_ms)))
 
 
-def record_batch(values: list[bytes], **damage: int) -> bytes:
+def record_batch(values: list[bytes], key: bytes | None = None, **damage: int) -> bytes:
     """A batch of version 2 without compression; `damage` replaces header fields after, or the CRC before, its check."""
     now = damage.get("timestamp", int(time.time() * 1000))
-    records = b""
+    records, sized_key = b"", varint(-1) if key is None else varint(len(key)) + key
     for index, value in enumerate(values):
-        body = b"\0" + varint(0) + varint(index) + varint(-1) + varint(len(value)) + value + varint(0)
+        body = b"\0" + varint(0) + varint(index) + sized_key + varint(len(value)) + value + varint(0)
         records += varint(len(body)) + body
     after_crc = struct.pack(">hiqqqhii", damage.get("attributes", 0), damage.get("last_offset_delta", len(values) - 1),
                             now, now, damage.get("producer_id", -1), damage.get("producer_epoch", -1),

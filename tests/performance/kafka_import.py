@@ -1,43 +1,45 @@
-"""How long a cleanly stopped Apache Kafka broker takes to serve again as Vltava, at two sizes.
+"""How long a cleanly stopped Apache Kafka cluster takes to serve again as Vltava, at two sizes.
 
-    just bench kafka-import [--gigabytes 2 20] [--partitions 1000] [--directory DIR]
+    just bench kafka-import [--gigabytes 2 20] [--partitions 1000] [--brokers 1] [--compacted] [--directory DIR]
 
 Each import starts with Kafka's files out of the page cache, and is reverted before Kafka grows to the next size.
 """
 
 import argparse
 import os
+import signal
 import tempfile
 import time
+from contextlib import ExitStack
 from pathlib import Path
 
 from harness import wire
 from harness.kafka import PRODUCTION_JVM, KafkaCluster
-from harness.processes import Broker
+from harness.processes import Broker, Cluster, wait_for
 from harness.takeover import directories, import_kafka, successor
+from harness.topics import create_topic
 
-from .many_partitions import create_topic, leads
+from .many_partitions import leads
 
 TOPIC = "orders"
-BATCH = wire.record_batch([os.urandom(1000) for _ in range(490)])
+BATCH = wire.record_batch([os.urandom(1000) for _ in range(490)], key=b"customer-1")
+PROBE = wire.record_batch([b"x"], key=b"probe")
 
 
-def connect(node: Broker) -> wire.Connection:
-    assert node.port
-    return wire.Connection(node.port, 120)
-
-
-def serves_all(node: Broker, partitions: int) -> None:
+def serves_all(cluster: Cluster, partitions: int) -> None:
     for partition in range(partitions):
-        while not leads(node, TOPIC, partition):
-            assert node.runs(), node.log_text()
+        while not any(leads(node, TOPIC, partition, PROBE) for node in cluster.brokers):
+            assert all(node.runs() for node in cluster.brokers), [node.log_text() for node in cluster.brokers]
             time.sleep(0.02)
 
 
-def fill(node: Broker, partitions: int, batches: range) -> None:
-    with connect(node) as connection:
-        for index in batches:
-            assert wire.produce(connection, TOPIC, index % partitions, BATCH)[0] == "NONE"
+def fill(cluster: Cluster, partitions: int, batches: range) -> None:
+    cluster.wait_in_sync(TOPIC, timeout=600)
+    leaders = {index: it["leader"] for index, it in cluster.topic(TOPIC).items()}
+    with ExitStack() as stack:
+        connections = {node.node_id: stack.enter_context(node.connect(120)) for node in cluster.brokers}
+        for partition in (index % partitions for index in batches):
+            assert wire.produce(connections[leaders[partition]], TOPIC, partition, BATCH)[0] == "NONE"
 
 
 def evict(node: Broker) -> None:
@@ -47,39 +49,50 @@ def evict(node: Broker) -> None:
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
-def seconds_to_serve(node: Broker, partitions: int) -> float:
-    evict(node)
+def seconds_to_serve(cluster: Cluster, partitions: int) -> float:
+    for node in cluster.brokers:
+        evict(node)
     begun = time.monotonic()
-    node.start()
-    serves_all(node, partitions)
+    for node in cluster.brokers:
+        node.start()
+    serves_all(cluster, partitions)
     return time.monotonic() - begun
+
+
+def stop(cluster: Cluster) -> None:
+    for node in cluster.brokers:
+        node.signal(signal.SIGTERM)
+    wait_for("the brokers' end", lambda: not any(node.runs() for node in cluster.brokers), 600)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--gigabytes", type=int, nargs="+", default=[2, 20])
+    parser.add_argument("--gigabytes", type=int, nargs="+", default=[2, 20], help="on each broker")
     parser.add_argument("--partitions", type=int, default=1000)
+    parser.add_argument("--brokers", type=int, default=1, choices=[1, 2, 3], help="each has every partition")
+    parser.add_argument("--compacted", action="store_true")
     parser.add_argument("--directory")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory(dir=options.directory) as directory:
-        kafka = KafkaCluster(Path(directory), 1, PRODUCTION_JVM)
-        (old,), (new,), written = kafka.brokers, successor(kafka).brokers, 0
+        kafka = KafkaCluster(Path(directory), options.brokers, PRODUCTION_JVM)
+        vltava, written = successor(kafka), 0
         try:
-            kafka.start()
-            with connect(old) as connection:
-                create_topic(connection, TOPIC, options.partitions)
-            serves_all(old, options.partitions)
+            create_topic(kafka.start(), TOPIC, options.partitions,
+                         cleanup_policy="compact" if options.compacted else "delete")
+            serves_all(kafka, options.partitions)
             print("| GB | import, s | Kafka's own restart, s |\n|---|---|---|")
             for gigabytes in sorted(options.gigabytes):
                 batches = range(written, written := gigabytes * 10**9 // len(BATCH))
-                fill(old, options.partitions, batches)
-                old.stop(600)
-                imported = seconds_to_serve(new, options.partitions)
-                new.stop(600)
-                import_kafka(new, "--revert")
-                print(f"| {gigabytes} | {imported:.1f} | {seconds_to_serve(old, options.partitions):.1f} |", flush=True)
+                fill(kafka, options.partitions, batches)
+                stop(kafka)
+                imported = seconds_to_serve(vltava, options.partitions)
+                stop(vltava)
+                for node in vltava.brokers:
+                    import_kafka(node, "--revert")
+                restarted = seconds_to_serve(kafka, options.partitions)
+                print(f"| {gigabytes} | {imported:.1f} | {restarted:.1f} |", flush=True)
         finally:
-            new.kill()
+            vltava.destroy()
             kafka.destroy()
 
 

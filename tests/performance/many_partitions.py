@@ -40,11 +40,11 @@ def report(what: str, value: str) -> None:
     print(f"{what:<48} {value}", flush=True)
 
 
-def leads(broker, topic: str, partition: int) -> bool:
+def leads(broker, topic: str, partition: int, batch: bytes = b"") -> bool:
     """Whether a record can be written: leader, log and high watermark are all there."""
     try:
         with wire.Connection(broker.port) as connection:
-            return wire.produce(connection, topic, partition, wire.record_batch([b"x"]))[0] == "NONE"
+            return wire.produce(connection, topic, partition, batch or wire.record_batch([b"x"]))[0] == "NONE"
     except (OSError, wire.ConnectionClosed):
         return False
 
