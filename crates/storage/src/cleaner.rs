@@ -82,6 +82,7 @@ impl Log {
             aborted: overlapping(&self.segments, self.segments[0].base_offset..last_stable_offset),
             producers: self.producers.last_records(),
             epochs: Arc::clone(&self.epochs),
+            tombstones_mapped_below: Arc::clone(&self.tombstones_mapped_below),
             truncations: Arc::clone(&self.truncations),
             truncations_seen: self.truncation_count(),
             deletion_guard: self.deletion_guard.clone(),

@@ -10,7 +10,7 @@ mod producers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use tokio::time::Instant;
 use vltava_host::fs;
@@ -114,6 +114,8 @@ pub struct Log {
     pub(crate) transaction_indexes: TransactionIndexFiles,
     /// Counts truncations. Work that runs without the lock compares it to detect that its view of the log is stale.
     pub(crate) truncations: Arc<AtomicU64>,
+    /// The cleaner has mapped the tombstones below this offset since the log was opened.
+    pub(crate) tombstones_mapped_below: Arc<AtomicI64>,
     /// Each future log holds a reference: see [`Log::is_being_copied`].
     pub(crate) copies: Arc<()>,
     /// Marked as deleted before the log's directory is renamed for deletion.
@@ -220,6 +222,7 @@ impl Log {
             snapshots: BTreeSet::new(),
             transaction_indexes: TransactionIndexFiles::default(),
             truncations: Arc::new(AtomicU64::new(0)),
+            tombstones_mapped_below: Arc::default(),
             copies: Arc::default(),
             deletion_guard: DeletionGuard::default(),
             unflushed: Vec::new(),

@@ -215,6 +215,7 @@ impl Log {
             transaction_indexes,
             snapshots,
             truncations: Arc::new(AtomicU64::new(0)),
+            tombstones_mapped_below: Arc::default(),
             copies: Arc::default(),
             deletion_guard: DeletionGuard::default(),
             unflushed: Vec::new(),

@@ -41,7 +41,6 @@ pub struct OffsetMap {
     /// Each slot holds the two halves of the hash, and the offset plus one. Zero marks a free slot, so the table is
     /// allocated as zeroed pages, and unused parts take no physical memory.
     slots: Vec<[u64; 3]>,
-    limits: OffsetMapLimits,
     seeds: [u64; 2],
     used: usize,
     capacity: usize,
@@ -57,20 +56,7 @@ impl OffsetMap {
     pub fn new(limits: OffsetMapLimits, keys: u64, seeds: [u64; 2]) -> Self {
         let wanted = (keys as f64 / limits.load_factor()).ceil() as u64;
         let slots = usize::try_from(wanted.saturating_add(1)).unwrap_or(usize::MAX).min(limits.bytes / SLOT_BYTES);
-        Self { slots: vec![[0; 3]; slots], limits, seeds, used: 0, capacity: limits.capacity(slots) }
-    }
-
-    /// Makes room for this many further keys, as far as the limits allow.
-    pub(crate) fn reserve(&mut self, keys: u64) {
-        if keys <= (self.capacity - self.used) as u64 || self.capacity == self.limits.max_keys() {
-            return;
-        }
-        let mut larger = Self::new(self.limits, keys.saturating_add(2 * self.used as u64), self.seeds);
-        for entry in self.slots.iter().filter(|entry| entry[2] != 0) {
-            let slot = larger.find([entry[0], entry[1]]);
-            larger.slots[slot] = *entry;
-        }
-        *self = Self { used: self.used, ..larger };
+        Self { slots: vec![[0; 3]; slots], seeds, used: 0, capacity: limits.capacity(slots) }
     }
 
     /// Records that the key has a record at `offset`. The offsets of one key must be put in increasing order.

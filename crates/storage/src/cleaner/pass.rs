@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use vltava_host::fs;
@@ -102,7 +102,7 @@ impl CleanedUpTo {
 pub struct CleaningStats {
     pub bytes_read: u64,
     pub bytes_written: u64,
-    /// The number of distinct keys in the offset map.
+    /// The number of distinct keys in the mapped section.
     pub keys: usize,
     /// The total size of the cleaned segments, before and after cleaning.
     pub bytes_before: u64,
@@ -117,8 +117,8 @@ pub struct CleaningPass {
     options: CleanerOptions,
     now: TimestampMs,
     map: OffsetMap,
-    /// The map has tombstones of the clean section.
-    has_expired_tombstones: bool,
+    /// The start of the mapped section. Below the first dirty offset, only tombstones are mapped.
+    mapped_start: Offset,
     /// The end of the mapped section.
     mapped_end: Offset,
     /// Only tombstones and markers below this offset may be removed: see [`CleaningPass::keep_deletions_from`].
@@ -144,6 +144,7 @@ pub(super) struct PassLog {
     pub aborted: Vec<AbortedTransaction>,
     pub producers: BTreeMap<ProducerId, LastRecord>,
     pub epochs: Arc<EpochCache>,
+    pub tombstones_mapped_below: Arc<AtomicI64>,
     pub truncations: Arc<AtomicU64>,
     pub truncations_seen: u64,
     pub deletion_guard: DeletionGuard,
@@ -172,14 +173,17 @@ impl CleaningPass {
         now: TimestampMs,
         seeds: [u64; 2],
     ) -> Self {
-        let map = OffsetMap::new(options.map, range.dirty_offsets(), seeds);
+        let mapped_start = Offset(log.tombstones_mapped_below.load(Ordering::Acquire)).min(range.first_dirty_offset);
+        let count = |start: Offset, end: Offset| u64::try_from(end.value() - start.value()).unwrap_or(0);
+        let tombstones = count(mapped_start, range.first_dirty_offset).min(range.clean_bytes + range.dirty_bytes);
+        let map = OffsetMap::new(options.map, tombstones + count(range.first_dirty_offset, range.end_offset), seeds);
         let mut pass = Self {
             log,
             range,
             options,
             now,
             map,
-            has_expired_tombstones: false,
+            mapped_start,
             mapped_end: range.end_offset,
             replicated_offset: Offset(i64::MAX),
             phase: Phase::Done,
@@ -240,9 +244,11 @@ impl CleaningPass {
             Phase::Map { cursor, transactions } => self.map_step(cursor, transactions),
             Phase::Clean { cursor, transactions, output } => self.clean_step(cursor, transactions, output),
             Phase::Done => {
-                let PassLog { truncations, truncations_seen, .. } = &self.log;
+                let PassLog { tombstones_mapped_below, truncations, truncations_seen, .. } = &self.log;
+                tombstones_mapped_below.store(self.mapped_end.value(), Ordering::Release);
                 let (truncations, truncations_seen) = (Arc::clone(truncations), *truncations_seen);
-                let cleaned = CleanedUpTo { offset: self.mapped_end, truncations, truncations_seen };
+                let offset = self.mapped_end.max(self.range.first_dirty_offset);
+                let cleaned = CleanedUpTo { offset, truncations, truncations_seen };
                 Ok(Some(CleaningStep::Done(cleaned)))
             }
         }
@@ -269,7 +275,7 @@ impl CleaningPass {
         // Skip groups without batches: recovery identifies the sources of a cleaned segment by its last batch.
         groups.retain(|group| sizes[group.clone()].iter().any(|segment| segment.bytes > 0));
         self.groups = Some(groups);
-        self.clean_first_group(self.transactions())
+        self.clean_first_group(self.transactions_from(self.log.segments[0].base_offset))
     }
 
     fn clean_first_group(&self, transactions: CleanedTransactions) -> Phase {
@@ -281,8 +287,8 @@ impl CleaningPass {
         self.groups.as_ref()?.front().cloned()
     }
 
-    fn transactions(&self) -> CleanedTransactions {
-        CleanedTransactions::new(&self.log.aborted, self.log.segments[0].base_offset)
+    fn transactions_from(&self, offset: Offset) -> CleanedTransactions {
+        CleanedTransactions::new(&self.log.aborted, offset)
     }
 
     /// The number of segments that begin below the offset, excluding the active segment, which is never cleaned.
@@ -318,7 +324,8 @@ impl CleaningPass {
             let next_epoch = self.log.epochs.epoch_of(batch.header.next_offset());
             let ends_epoch = next_epoch.is_some_and(|next| batch.header.partition_leader_epoch < next);
             let is_last = ends_epoch || batch.end == last_batch_end;
-            let context = BatchContext { is_discardable, is_last, ..self.context_of(&batch.header) };
+            let is_replicated = batch.header.next_offset() <= self.replicated_offset;
+            let context = BatchContext { is_discardable, is_last, is_replicated, now: self.now };
             let kept = self.clean_batch(&batch, context)?;
             output.is_changed |= kept.as_ref() != Some(&batch.bytes);
             output.drops_marker |= batch.header.is_control() && kept.is_none();
@@ -332,11 +339,6 @@ impl CleaningPass {
         self.stats.bytes_written += cleaned.len() as u64;
         self.phase = Phase::Clean { cursor, transactions, output: Some(output) };
         Ok(None)
-    }
-
-    fn context_of(&self, batch: &BatchHeader) -> BatchContext {
-        let is_replicated = batch.next_offset() <= self.replicated_offset;
-        BatchContext { is_discardable: false, is_last: false, is_replicated, now: self.now }
     }
 
     /// The cleaned batch, or `None` if the batch is removed.

@@ -50,10 +50,6 @@ pub struct CleanableRange {
 }
 
 impl CleanableRange {
-    pub(super) fn dirty_offsets(&self) -> u64 {
-        u64::try_from(self.end_offset.value() - self.first_dirty_offset.value()).unwrap_or(0)
-    }
-
     /// The dirty bytes as a fraction of all bytes that a pass would read.
     #[must_use]
     pub fn dirty_ratio(&self) -> f64 {

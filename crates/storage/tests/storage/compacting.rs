@@ -205,7 +205,7 @@ fn a_checkpoint_that_is_too_high_revives_no_deleted_key() {
         let mut cleaned = Offset(8);
         append(&mut log, "e=2");
         roll(&mut log);
-        for day in 0..4 {
+        for day in 0..6 {
             let now = TimestampMs(NOW.value() + day * DAY);
             let pass = begin(&log, Some(cleaned), keys, now);
             cleaned = run(&mut log, pass, now).expect("cleaned");
@@ -216,20 +216,21 @@ fn a_checkpoint_that_is_too_high_revives_no_deleted_key() {
 }
 
 #[test]
-fn expired_tombstones_that_fill_the_map_only_delay_the_dirty_section() {
+fn only_the_first_pass_after_a_start_maps_the_clean_section() {
     let Fixture { directory: _directory, mut log } = fixture();
-    append(&mut log, "a= b= c= d= e=");
+    append(&mut log, "a= b= c=1");
     roll(&mut log);
-    let mut cleaned = compact(&mut log, None, NOW);
-    append(&mut log, "f=1 f=2");
-    roll(&mut log);
-    let later = TimestampMs(NOW.value() + DAY);
-    let ends = [(); 4].map(|()| {
-        let pass = begin(&log, Some(cleaned), 2, later);
-        cleaned = run(&mut log, pass, later).expect("cleaned");
-        cleaned.value()
+    let keys = [(); 2].map(|()| {
+        let mut pass = begin(&log, Some(Offset(3)), 1000, NOW);
+        loop {
+            match pass.step().expect("cleaned") {
+                CleaningStep::Worked { .. } => {}
+                CleaningStep::Replace(cleaned) => assert!(log.replace_segments(&cleaned, NOW).expect("replaced")),
+                CleaningStep::Done(_) => return pass.stats().keys,
+            }
+        }
     });
-    assert_eq!((ends, show(&log).as_str()), ([5, 5, 6, 8], "5:~=end 7:f=2 8:~=end"));
+    assert_eq!(keys, [2, 0]);
 }
 
 /// A replica that has not stored the tombstone would keep the deleted record forever.

@@ -1,7 +1,7 @@
 //! The first phase of a pass: maps each key in the dirty section to its latest offset.
 //!
-//! It also maps the expired tombstones of the clean section, so that no earlier value outlives them. There is one if the
-//! checkpoint is too high, as it is for a log that an operator has replaced with a less compacted copy.
+//! The checkpoint is too high for a log that an operator has replaced with a less compacted copy. So after a start, the
+//! tombstones of the clean section are mapped once more. Otherwise their keys' earlier values could outlive them.
 
 use vltava_protocol::batch::records;
 
@@ -11,7 +11,9 @@ use crate::cleaner::transactions::CleanedTransactions;
 
 impl CleaningPass {
     pub(super) fn begin_mapping(&self) -> Phase {
-        Phase::Map { cursor: Cursor { segment: 0, position: 0 }, transactions: self.transactions() }
+        let segment = self.log.segments.partition_point(|segment| segment.base_offset <= self.mapped_start);
+        let cursor = Cursor { segment: segment.saturating_sub(1), position: 0 };
+        Phase::Map { cursor, transactions: self.transactions_from(self.mapped_start) }
     }
 
     pub(super) fn map_step(
@@ -25,9 +27,12 @@ impl CleaningPass {
             return Ok(None);
         };
         for batch in chunk.batches(&self.log)? {
+            if batch.header.last_offset() < self.mapped_start {
+                continue;
+            }
             let is_discardable = batch.is_discardable(&mut transactions)?;
             if !is_discardable && !batch.header.is_control() && !self.map_batch(&batch)? {
-                self.mapped_end = batch.header.base_offset.max(self.range.first_dirty_offset);
+                self.mapped_end = batch.header.base_offset;
                 self.phase = self.begin_cleaning();
                 return Ok(None);
             }
@@ -38,28 +43,24 @@ impl CleaningPass {
 
     /// Returns false if the map cannot take all keys of the batch.
     pub(super) fn map_batch(&mut self, batch: &ReadBatch) -> Result<bool, CleaningError> {
-        let (header, first_dirty) = (&batch.header, self.range.first_dirty_offset);
-        let offset = header.base_offset;
-        let has_expired = offset < first_dirty && self.context_of(header).is_past_horizon(header);
-        if header.record_count == 0 || header.last_offset() < first_dirty && !has_expired {
+        if batch.header.record_count == 0 {
             return Ok(true);
         }
-        if has_expired {
-            self.map.reserve(self.range.dirty_offsets() + u64::from(header.record_count.unsigned_abs()));
-        }
+        let offset = batch.header.base_offset;
+        let is_progress = self.range.first_dirty_offset < offset || self.map.key_count() > 0;
         let failed = |error| CleaningError::Batch { offset, error };
         for record in records(&batch.bytes, MAX_UNCOMPRESSED_BYTES).map_err(failed)? {
             let record = record.map_err(failed)?;
-            let is_dirty = first_dirty <= record.offset;
-            let Some(key) = record.key.filter(|_| is_dirty || has_expired && record.value.is_none()) else { continue };
+            let Some(key) = record.key else { continue };
+            if record.offset < self.range.first_dirty_offset && record.value.is_some() {
+                continue;
+            }
             if self.map.put(&key, record.offset).is_err() {
-                // This batch's dirty keys that are already in the map do no harm: their records are past the mapped
-                // section, and are kept.
-                let is_progress = first_dirty < offset || self.has_expired_tombstones;
+                // This batch's keys that are already in the map do no harm: their records are past the mapped section,
+                // and are kept.
                 let too_small = CleaningError::MapTooSmall { offset, keys: self.map.capacity() };
                 return if is_progress { Ok(false) } else { Err(too_small) };
             }
-            self.has_expired_tombstones |= !is_dirty;
         }
         Ok(true)
     }
