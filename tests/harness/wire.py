@@ -244,7 +244,7 @@ def produce(connection: Connection, topic: str, partition: int, batch: bytes | N
     return produce_result(connection.call(PRODUCE, 3, produce_body(topic, partition, batch, acks, timeout_ms)))
 
 
-def record_batch(values: list[bytes], key: bytes | None = None, **damage: int) -> bytes:
+def record_batch(values: list[bytes], key: bytes | None = None, /, **damage: int) -> bytes:
     """A batch of version 2 without compression; `damage` replaces header fields after, or the CRC before, its check."""
     now = damage.get("timestamp", int(time.time() * 1000))
     records, sized_key = b"", varint(-1) if key is None else varint(len(key)) + key

@@ -22,8 +22,8 @@ from harness.topics import create_topic
 from .many_partitions import leads
 
 TOPIC = "orders"
-BATCH = wire.record_batch([os.urandom(1000) for _ in range(490)], key=b"customer-1")
-PROBE = wire.record_batch([b"x"], key=b"probe")
+BATCH = wire.record_batch([os.urandom(1000) for _ in range(490)], b"customer-1")
+PROBE = wire.record_batch([b"x"], b"probe")
 
 
 def serves_all(cluster: Cluster, partitions: int) -> None:
