@@ -90,7 +90,8 @@ def test_kafkas_dead_letters_do_not_stand_for_the_records_of_a_recreated_topic(a
     queue.shell.run("produce imported new new")
     assert "0:1: Apache Kafka wrote it with only an offset" in queue.shell.run("queues redrive imported", 1).stderr
     assert values(queue) == ["new", "new", "copy"]
-    assert redrive(queue, code=1) == {"failed": 2}, "each may name another record"
+    queue.produce([letter(queue, 0, "copy", **kafkas)], "dlq.imported")
+    assert redrive(queue, code=1) == {"sent": 1, "failed": 2}, "each may name another record"
 
 
 def test_the_offsets_of_kafkas_dead_letters_are_trusted_by_default(address):
@@ -116,14 +117,17 @@ def test_kafkas_dead_letter_is_no_duplicate_of_one_from_an_earlier_topic(address
         queue.shell.run(f"topics create {name} --partitions 1")
 
 
-def test_kafkas_dead_letter_is_no_duplicate_of_one_whose_offset_had_no_record(address):
+def test_a_duplicate_of_kafkas_dead_letter_is_named_unless_its_topic_is_gone(address):
     queue = Queue(address, "refilled").create()
-    dead = letter(queue, 1, None, **{"vltava.copied": "false"})
-    queue.produce([dead, dead], "dlq.refilled")
-    assert redrive(queue, "--skip-failed") == {"skipped": 1, "duplicates": 1}
-    queue.shell.run("produce refilled done job")
+    queue.shell.run("produce refilled job")
+    dead, beyond = (letter(queue, offset, None, **{"vltava.copied": "false"}) for offset in (0, 1))
+    queue.produce([letter(queue, 9, "own"), beyond, dead, dead], "dlq.refilled")
+    assert redrive(queue, "--from 1 --until 3 --skip-failed") == {"skipped": 1, "sent": 1}
+    assert redrive(queue, "--until 1") == {"sent": 1}
+    assert "0:3 is not sent, because an earlier one names offset 0" in queue.shell.run("queues redrive refilled").stderr
+    queue.shell.run("topics delete refilled")
     queue.produce([dead], "dlq.refilled")
-    assert redrive(queue) == {"sent": 1}
+    assert redrive(queue, code=1) == {"failed": 1}
 
 
 def test_what_cannot_be_sent_is_named(address):

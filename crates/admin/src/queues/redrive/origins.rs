@@ -1,7 +1,4 @@
-//! Remembers the source topics of Apache Kafka's dead letters, which name no topic id.
-//!
-//! A recreated topic has other records at the same offsets. So such a dead letter repeats one of an earlier run only if
-//! that run has seen the same topic id.
+//! Notices that the source topic of Apache Kafka's dead letters was recreated between two runs. They name no topic id.
 
 use std::collections::BTreeMap;
 
@@ -11,36 +8,34 @@ use vltava_types::TopicId;
 pub struct Origins {
     /// Where the earlier runs have ended.
     position: i64,
-    /// By topic id, the offset from which the earlier runs have seen it.
-    stored: BTreeMap<String, i64>,
-    /// Those that this run has needed. `None` once it has forgotten them.
-    kept: Option<BTreeMap<String, i64>>,
+    /// By name, the id that a run saw last, and the offset below which the dead letters were handled under other ids.
+    topics: BTreeMap<String, (String, i64)>,
 }
 
 impl Origins {
     /// `stored` is from [`Self::encode`].
     pub fn new(position: i64, stored: &str) -> Self {
-        let entry =
-            |word: &str| word.split_once(':').and_then(|(id, since)| Some((id.to_owned(), since.parse().ok()?)));
-        Self { position, stored: stored.split(' ').filter_map(entry).collect(), kept: Some(BTreeMap::new()) }
+        let entry = |word: &str| {
+            let mut parts = word.split(':');
+            Some((parts.next()?.to_owned(), (parts.next()?.to_owned(), parts.next()?.parse().ok()?)))
+        };
+        Self { position, topics: stored.split(' ').filter_map(entry).collect() }
     }
 
-    /// The offset from which the dead letters are handled while their topic has this id.
-    pub fn since(&mut self, topic_id: TopicId) -> i64 {
-        let id = topic_id.to_string();
-        let since = self.stored.get(&id).copied().unwrap_or(self.position);
-        if let Some(kept) = &mut self.kept {
-            kept.insert(id, since);
-        }
-        since
-    }
-
-    /// For a dead letter that is skipped: its offset may get a record only later.
-    pub fn forget(&mut self) {
-        self.kept = None;
+    /// The dead letters that were handled below this offset may be those of an earlier topic. `id` is `None` if the topic
+    /// is missing or hidden.
+    pub fn recreated_at(&mut self, topic: &str, id: Option<TopicId>) -> i64 {
+        let id = id.map(|id| id.to_string());
+        let offset = match self.topics.get(topic) {
+            Some((known, offset)) if Some(known) == id.as_ref() => return *offset,
+            Some(_) => self.position,
+            None => 0,
+        };
+        self.topics.extend(id.map(|id| (topic.to_owned(), (id, offset))));
+        offset
     }
 
     pub fn encode(&self) -> String {
-        Vec::from_iter(self.kept.iter().flatten().map(|(id, since)| format!("{id}:{since}"))).join(" ")
+        Vec::from_iter(self.topics.iter().map(|(topic, (id, offset))| format!("{topic}:{id}:{offset}"))).join(" ")
     }
 }

@@ -12,6 +12,7 @@ use vltava_protocol::batch::Record;
 use vltava_types::{ErrorCode, TopicId};
 
 use super::letter::Letter;
+use super::reader::log_ranges;
 use crate::failures::is_denied;
 use crate::lookup::find_topic;
 
@@ -115,6 +116,13 @@ async fn fetch(admin: &mut Admin, (topic, index): &Partition, offset: Offset) ->
         let fetched = timeout(admin.time_left(), admin.client().fetch(topic, *index, offset, Duration::ZERO)).await;
         let error = match fetched.unwrap_or(Err(ClientError::TimedOut)) {
             Ok(fetched) if offset < fetched.next_offset => return Ok(Some(fetched)),
+            Ok(_)
+                if log_ranges(admin, topic)
+                    .await
+                    .is_ok_and(|(_, logs)| logs.get(index).is_some_and(|log| log.end <= offset.0)) =>
+            {
+                return Ok(None);
+            }
             // A new leader's high watermark may lag, and a tiered record may not be downloaded yet.
             Ok(_) => ClientError::Refused(ErrorCode::OffsetNotAvailable),
             Err(ClientError::Refused(ErrorCode::OffsetOutOfRange)) => return Ok(None),
