@@ -55,6 +55,22 @@ async fn gaps_and_empty_segments_of_compaction_are_no_damage() {
     }
 }
 
+/// Kafka's cleaner does not keep the last batch of an epoch.
+#[tokio::test]
+async fn epochs_that_begin_in_a_gap_keep_their_start() {
+    for (is_clean, segments) in [true, false].into_iter().flat_map(|is_clean| [(is_clean, 1), (is_clean, 2)]) {
+        let root = tempfile::tempdir().expect("a temporary directory");
+        write_kafka(root.path(), &[(0, &[0][..]), (10, &[])][..segments], is_clean);
+        let write =
+            |name: &str, bytes: &[u8]| fs::write(root.path().join("orders-0").join(name), bytes).expect("written");
+        write("leader-epoch-checkpoint", b"0\n3\n1 0\n2 4\n3 8\n");
+        edit(&root.path().join(format!("orders-0/{:020}.log", (segments - 1) * 10)), |it| it.extend(&batch(10, 2, 3)));
+        let log = import(root.path(), is_clean).await.log;
+        let starts = Vec::from_iter(log.epochs().entries().iter().map(|it| (it.epoch.0, it.start_offset.value())));
+        assert_eq!(starts, [(1, 0), (2, 4), (3, 8)]);
+    }
+}
+
 #[tokio::test]
 async fn recovery_truncation_and_appends_leave_kafkas_files_unchanged() {
     for (is_clean, offset) in [true, false].into_iter().flat_map(|is_clean| [0, 2, 4, 6, 8].map(|it| (is_clean, it))) {
