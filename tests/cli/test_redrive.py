@@ -130,6 +130,18 @@ def test_a_duplicate_of_kafkas_dead_letter_is_named_unless_its_topic_is_gone(add
     assert redrive(queue, code=1) == {"failed": 1}
 
 
+def test_kafkas_dead_letters_of_an_earlier_topic_are_still_duplicates_of_each_other(address):
+    queue = Queue(address, "behind").create()
+    first, last = (letter(queue, offset, "job", **{"vltava.copied": "false"}) for offset in (0, 1))
+    queue.produce([first, first, last, letter(queue, 0, None, topic="x" * 40_000, **{"vltava.copied": "false"})],
+                  "dlq.behind")
+    assert redrive(queue, "--from 2 --skip 0:3") == {"sent": 1, "skipped": 1}
+    queue.shell.run("topics delete behind")
+    queue.shell.run("topics create behind --partitions 1")
+    assert redrive(queue, "--allow-topic behind --until 1") == {"sent": 1}
+    assert redrive(queue, "--allow-topic behind") == {"duplicates": 1}
+
+
 def test_what_cannot_be_sent_is_named(address):
     queue = Queue(address, "gone").create()
     queue.produce([letter(queue, 7, None, **{"vltava.copied": "false"}), letter(queue, 1, "b", topic="absent"),

@@ -39,8 +39,8 @@ use unsent::Unsent;
 
 const TRUST_OFFSETS: &str = "vltava.redrive.trust.offsets";
 
-/// A run names no more of the dead letters that it cannot send, or of the uncertain duplicates.
-const MAX_NAMED: u64 = 100;
+/// A run names no more of the dead letters that it cannot send.
+const MAX_NAMED_FAILURES: u64 = 100;
 
 /// How many transactions share the records of one second, if there is a rate.
 const TRANSACTIONS_PER_SECOND: u32 = 4;
@@ -86,8 +86,6 @@ struct Redrive<'a> {
     next_send: Instant,
     /// The dead letters that could not be sent, with those that were skipped for it.
     failures: u64,
-    /// Those among Apache Kafka's dead letters.
-    uncertain_duplicates: u64,
     /// Those of the request that have matched no dead letter so far.
     unused_skips: BTreeSet<(i32, i64)>,
     /// The value of [`TRUST_OFFSETS`].
@@ -128,7 +126,6 @@ pub async fn run(
         destinations: Destinations::new(request),
         next_send: Instant::now(),
         failures: 0,
-        uncertain_duplicates: 0,
         unused_skips: request.skip.iter().copied().collect(),
         trusts_offsets: false,
         has_named_unverified: false,
@@ -265,18 +262,18 @@ impl Redrive<'_> {
         for record in records {
             let Some(letter) = Letter::of_group(record, &self.request.queue) else { continue };
             let offset = letter.record.offset.0;
+            let mut is_of_earlier_topic = false;
             if let Some((partition, _)) = letter.source.as_ref().filter(|_| letter.is_kafkas()) {
                 let topic_id = self.sources.topic_id(&mut self.admin, partition).await?;
-                if offset < origins.recreated_at(&partition.0, topic_id) && !unsent.contains(offset) {
-                    continue;
-                }
+                is_of_earlier_topic = offset < origins.recreated_at(&partition.0, topic_id);
             }
-            let is_duplicate = duplicates.check(&letter) && (self.trusts_offsets || !letter.is_kafkas());
+            let is_duplicate =
+                duplicates.check(&letter, is_of_earlier_topic) && (self.trusts_offsets || !letter.is_kafkas());
             let is_distrusted = letter.is_unverifiable() && !self.trusts_offsets;
             let verdict = if !wanted.contains(&offset) || !unsent.contains(offset) {
                 continue;
             } else if is_duplicate {
-                self.name_uncertain_duplicate(&letter, notices)?;
+                name_uncertain_duplicate(&letter, notices)?;
                 Verdict::Duplicate
             } else if self.unused_skips.remove(&(letter.record.partition, offset)) {
                 Verdict::Skip
@@ -336,29 +333,11 @@ impl Redrive<'_> {
         }))
     }
 
-    fn name_uncertain_duplicate(&mut self, letter: &Letter<'_>, notices: &mut dyn Notices) -> anyhow::Result<()> {
-        let Some(((topic, index), offset)) = letter.source.as_ref().filter(|_| letter.is_kafkas()) else {
-            return Ok(());
-        };
-        self.uncertain_duplicates += 1;
-        if self.uncertain_duplicates <= MAX_NAMED {
-            notices.notice(format!(
-                "warning: dead letter {} is not sent, because an earlier one names offset {offset} of {}-{index} too. \
-                 If that topic was recreated between them, it is no duplicate",
-                letter.name(),
-                topic.escape_debug()
-            ))?;
-        } else if self.uncertain_duplicates == MAX_NAMED + 1 {
-            notices.notice("further duplicates are only counted".to_owned())?;
-        }
-        Ok(())
-    }
-
     fn fail(&mut self, letter: &Letter<'_>, cause: &str, notices: &mut dyn Notices) -> anyhow::Result<Verdict> {
         self.failures += 1;
-        if self.failures <= MAX_NAMED {
+        if self.failures <= MAX_NAMED_FAILURES {
             notices.notice(format!("cannot send dead letter {}: {cause}", letter.name()))?;
-        } else if self.failures == MAX_NAMED + 1 {
+        } else if self.failures == MAX_NAMED_FAILURES + 1 {
             notices.notice("further dead letters that cannot be sent are only counted".to_owned())?;
         }
         Ok(if self.request.skips_failed { Verdict::Skip } else { Verdict::Fail })
@@ -395,6 +374,17 @@ impl Redrive<'_> {
             }
         }
     }
+}
+
+fn name_uncertain_duplicate(letter: &Letter<'_>, notices: &mut dyn Notices) -> anyhow::Result<()> {
+    let Some(((topic, index), offset)) = letter.source.as_ref().filter(|_| letter.is_kafkas()) else { return Ok(()) };
+    notices.notice(format!(
+        "warning: dead letter {} is not sent, because an earlier one names offset {offset} of {}-{index} too. If that \
+         topic was recreated between them, it is no duplicate",
+        letter.name(),
+        topic.escape_debug()
+    ))?;
+    Ok(())
 }
 
 /// All `offsets` are done, except for the dead letters that have failed.

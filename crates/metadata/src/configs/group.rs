@@ -94,7 +94,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
     int("streams.task.offset.interval.ms", "60000", Medium).at_least(1).internal(),
     boolean("vltava.redrive.trust.offsets", "true", Low)
         .honoured()
-        .doc("Whether a redrive sends the record at an offset that Apache Kafka's dead letter names without a copy."),
+        .doc("Whether a redrive relies on the offsets in Apache Kafka's dead letters, to find records and to drop duplicates."),
     int("vltava.share.redelivery.backoff.ms", "0", Medium)
         .at_least(0)
         .honoured()

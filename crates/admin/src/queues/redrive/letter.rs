@@ -11,6 +11,9 @@ use vltava_protocol::share::dead_letter as header;
 /// share partition can have pending.
 pub const DUPLICATE_WINDOW: i64 = 100_000;
 
+/// A request cannot name a longer one.
+const MAX_TOPIC_BYTES: usize = i16::MAX as usize;
+
 pub struct Letter<'a> {
     pub record: &'a ConsumerRecord,
     /// `None` if the headers are malformed.
@@ -30,7 +33,8 @@ impl<'a> Letter<'a> {
         let (own_headers, context) = record.headers.split_at(first);
         let text = |name: &str| std::str::from_utf8(context.iter().rfind(|it| it.key == name)?.value.as_ref()?).ok();
         let source = || {
-            let partition = (text(header::TOPIC)?.to_owned(), text(header::PARTITION)?.parse().ok()?);
+            let topic = text(header::TOPIC).filter(|name| name.len() <= MAX_TOPIC_BYTES)?;
+            let partition = (topic.to_owned(), text(header::PARTITION)?.parse().ok()?);
             Some((partition, Offset(text(header::OFFSET)?.parse().ok()?)))
         };
         let (topic_id, is_copy) = (text(header::TOPIC_ID), text(header::COPIED) == Some("true"));
@@ -67,7 +71,7 @@ pub struct Duplicates {
 impl Duplicates {
     /// Notes a dead letter, and returns whether it repeats an earlier one. The content counts too, because a recreated
     /// topic has other records at the same offsets.
-    pub fn check(&mut self, letter: &Letter<'_>) -> bool {
+    pub fn check(&mut self, letter: &Letter<'_>, is_of_earlier_topic: bool) -> bool {
         let (Some((partition, source_offset)), record) = (&letter.source, letter.record) else { return false };
         while let Some((_, old)) =
             self.by_offset.pop_front_if(|(offset, _)| *offset < record.offset.0 - DUPLICATE_WINDOW)
@@ -75,7 +79,7 @@ impl Duplicates {
             self.known.remove(&old);
         }
         let mut hasher = DefaultHasher::new();
-        (partition, letter.topic_id, &record.key, &record.value).hash(&mut hasher);
+        (partition, letter.topic_id, is_of_earlier_topic, &record.key, &record.value).hash(&mut hasher);
         letter.own_headers.iter().for_each(|own| (&own.key, &own.value).hash(&mut hasher));
         let identity = (source_offset.0, hasher.finish());
         let is_new = self.known.insert(identity);

@@ -8,7 +8,7 @@ use vltava_types::TopicId;
 pub struct Origins {
     /// Where the earlier runs have ended.
     position: i64,
-    /// By name, the id that a run saw last, and the offset below which the dead letters were handled under other ids.
+    /// By name, the id that a run saw last, and the offset below which the dead letters are those of earlier topics.
     topics: BTreeMap<String, (String, i64)>,
 }
 
@@ -22,7 +22,7 @@ impl Origins {
         Self { position, topics: stored.split(' ').filter_map(entry).collect() }
     }
 
-    /// The dead letters that were handled below this offset may be those of an earlier topic. `id` is `None` if the topic
+    /// The dead letters below this offset are those of an earlier topic. `id` is `None` if the topic
     /// is missing or hidden.
     pub fn recreated_at(&mut self, topic: &str, id: Option<TopicId>) -> i64 {
         let id = id.map(|id| id.to_string());
