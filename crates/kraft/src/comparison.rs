@@ -26,12 +26,13 @@ pub const MAX_REPLICAS: usize = ReplicaSet::BITS as usize;
 /// What a replica knows without reading its records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
-    /// Those that the replica should have.
     pub offsets: Range<Offset>,
     /// Those among them that the operator already knows to be missing, in order.
     pub reported_gaps: Vec<Range<Offset>>,
     /// The cleaner may have changed the batches below this offset.
     pub cleaned_below: Offset,
+    /// Its cleanup policy has no retention.
+    pub is_only_compacted: bool,
     pub epochs: EpochCache,
 }
 
@@ -59,6 +60,11 @@ impl Replicas {
     pub fn new(mut summaries: BTreeMap<BrokerId, Summary>) -> Option<Self> {
         let newest = newest_epochs(&summaries);
         summaries.values_mut().for_each(|summary| summary.offsets.end = summary.shared_end(&newest));
+        // A log start offset would have reached the other replicas with their next fetch, and compaction does not move it.
+        let whole_logs = summaries.values().filter(|summary| summary.offsets.start == Offset(0));
+        let whole_below = whole_logs.map(|summary| summary.offsets.end).max().unwrap_or_default();
+        let late = summaries.values_mut().filter(|it| it.is_only_compacted && it.offsets.start < whole_below);
+        late.for_each(|summary| summary.offsets.start = Offset(0));
         summaries.retain(|_, summary| !summary.offsets.is_empty());
         (summaries.len() <= MAX_REPLICAS).then(|| Self(summaries.into_iter().collect()))
     }
@@ -86,12 +92,9 @@ impl Replicas {
         }
     }
 
-    /// The most records that a [`KeyComparison`] would find in one replica. 0 if none is needed.
     #[must_use]
-    pub fn compared_records(&self) -> u64 {
-        let start = self.summaries().map(|summary| summary.offsets.start).min().unwrap_or_default();
-        let end = self.summaries().map(|summary| summary.offsets.end).max().unwrap_or_default();
-        if self.0.len() > 1 && start < self.cleaned_below() { end.value().abs_diff(start.value()) } else { 0 }
+    pub fn needs_keys(&self) -> bool {
+        self.0.len() > 1 && self.summaries().any(|summary| summary.offsets.start < self.cleaned_below())
     }
 
     fn summaries(&self) -> impl Iterator<Item = &Summary> {

@@ -86,6 +86,7 @@ impl Replica {
         Summary {
             offsets: Offset(self.start)..Offset(self.end),
             reported_gaps: vec![],
+            is_only_compacted: self.cleaned_below == i64::MAX,
             cleaned_below: Offset(self.cleaned_below),
             epochs: EpochCache::from_entries([(1, 0)].into_iter().chain(self.epochs.clone()).map(entry)),
         }
@@ -132,7 +133,7 @@ fn differences_with(logs: &[Replica], summary: impl Fn(&Replica) -> Summary) -> 
     };
     let (mut lacks, mut keys) = (Lacks::new(), KeyComparison::new(&replicas));
     replicas.compare_sizes(&logs.iter().map(|(id, log)| (*id, positions(log))).collect(), &mut lacks);
-    while replicas.compared_records() > 0
+    while replicas.needs_keys()
         && let Some(wanted) = Some(keys.advance(&mut lacks)).filter(|wanted| !wanted.is_empty())
     {
         wanted.into_iter().for_each(|(id, start)| keys.receive(id, logs[&id].page(start)));
@@ -227,6 +228,13 @@ fn a_lost_record_is_found_in_a_transaction_whose_marker_no_replica_has() {
 fn every_replica_that_lacks_a_record_is_named() {
     let replicas = [6, 12, 6].map(|lost| distinct(20).without(lost..lost + 6));
     assert_eq!(differences(&replicas), [(0, 6, 1), (1, 12, 0), (2, 6, 1)]);
+}
+
+#[test]
+fn a_compacted_log_may_start_late_unless_a_replica_has_fetched_on_from_offset_0() {
+    let from = |start, end| Replica { start, ..distinct(end).without(0..start) };
+    assert_eq!(differences(&[from(4, 9), from(5, 9), from(0, 4)]), []);
+    assert_eq!(differences(&[from(4, 9), from(0, 9)]), [(0, 0, 1)]);
 }
 
 #[test]

@@ -18,6 +18,14 @@ impl KafkaLog {
         self.log_start_offset
     }
 
+    /// After a crash, the checkpoint of the log start offset may lag behind the first epoch's start. The cleaner may have
+    /// removed the markers and tombstones of the records between the two.
+    #[must_use]
+    pub fn retained_from(&self) -> Offset {
+        let first_epoch = self.epochs.entries().first().filter(|_| !self.is_clean);
+        first_epoch.map_or(self.log_start_offset, |first| first.start_offset.max(self.log_start_offset))
+    }
+
     /// Reads only the ends of the segments that Kafka may not have flushed.
     pub fn end_offset(&self) -> Result<Offset, StorageError> {
         let mut end_offset = self.log_start_offset;

@@ -38,11 +38,12 @@ impl Replica {
             let positions = question.positions_of.iter().map(|offset| self.log.position_of(Offset(*offset)));
             return Ok(Answer { positions: positions.collect::<Result<_, _>>()?, ..Answer::default() });
         }
-        // Compaction alone does not move the log start offset.
-        let start = if self.cleanup_policy.contains("delete") { self.log.start_offset() } else { Offset(0) };
         let is_compacted = self.cleanup_policy.contains("compact");
+        let is_only_compacted = is_compacted && !self.cleanup_policy.contains("delete");
+        let start = if is_only_compacted { self.log.start_offset() } else { self.log.retained_from() };
         Ok(summary_to_wire(&Summary {
             offsets: start..self.log.end_offset()?,
+            is_only_compacted,
             reported_gaps: self.reported_gaps.clone(),
             cleaned_below: if is_compacted { Offset(i64::MAX) } else { self.log.cleaned_end() },
             epochs: self.log.epochs.clone(),
@@ -56,6 +57,7 @@ fn summary_to_wire(summary: &Summary) -> Answer {
     Answer {
         offsets: Some(range(&summary.offsets)),
         reported_gaps: summary.reported_gaps.iter().map(range).collect(),
+        is_only_compacted: summary.is_only_compacted,
         cleaned_below: summary.cleaned_below.value(),
         epochs: summary.epochs.entries().iter().map(start).collect(),
         ..Answer::default()
@@ -68,6 +70,7 @@ pub(super) fn summary_from_wire(answer: Answer) -> Summary {
     Summary {
         offsets: range(answer.offsets.unwrap_or_default()),
         reported_gaps: answer.reported_gaps.into_iter().map(range).collect(),
+        is_only_compacted: answer.is_only_compacted,
         cleaned_below: Offset(answer.cleaned_below),
         epochs: EpochCache::from_entries(answer.epochs.into_iter().map(entry)),
     }

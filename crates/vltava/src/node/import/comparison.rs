@@ -72,8 +72,9 @@ impl Partition {
             let asked = to_all(Question { positions_of, ..question.clone() });
             replicas.compare_sizes(&ask_each(questions, asked, |answer| answer.positions).await?, &mut lacks);
         }
-        if let count @ 1.. = replicas.compared_records() {
-            let _permits = records.acquire_many(count.min(MAX_PAGE_ENTRIES as u64) as u32).await?;
+        if replicas.needs_keys() {
+            let lengths = summaries.values().map(|it| it.offsets.end.value().abs_diff(it.offsets.start.value()));
+            let _permits = records.acquire_many(lengths.max().unwrap_or(0).min(MAX_PAGE_ENTRIES as u64) as u32).await?;
             let mut keys = KeyComparison::new(&replicas);
             while let Some(wanted) = Some(keys.advance(&mut lacks)).filter(|wanted| !wanted.is_empty()) {
                 let asked = wanted
@@ -106,7 +107,8 @@ fn describe(partition: &str, lacks: &Lacks, summaries: &BTreeMap<BrokerId, Summa
         }
         Lack::Record(offset) => format!(
             "Broker {id} lacks the record at offset {offset}, which broker {other} has. Either broker {id} has lost it, or \
-             broker {other} was once out of sync for longer than delete.retention.ms and has missed a tombstone or marker."
+             it was deleted or aborted, and broker {other} has missed or lost that tombstone or marker. See the record with \
+             Kafka's `kafka-dump-log.sh --print-data-log`, and decide whether it should exist."
         ),
         Lack::Bytes { start, end } => format!(
             "Broker {id} has fewer bytes from offset {start} to {} than broker {other}. It has lost records, unless the \
@@ -120,7 +122,7 @@ fn describe(partition: &str, lacks: &Lacks, summaries: &BTreeMap<BrokerId, Summa
     };
     format!(
         "those of {partition}. {} The logs end at {}. Stop the faulty broker, move its {partition} out of log.dirs, and \
-         keep it. In its place, put a backup or a copy of a replica that lacks nothing and ends no earlier",
+         keep it. In its place, put a backup or a copy of a sound replica that ends no earlier",
         Vec::from_iter(lacks.iter().map(lack)).join(" "),
         Vec::from_iter(summaries.iter().map(end)).join(", ")
     )
