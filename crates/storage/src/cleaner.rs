@@ -10,6 +10,7 @@
 //! - A tombstone is never removed before the records that it deletes. Segments are cleaned oldest first, and an
 //!   interrupted pass is repeated from the same first dirty offset.
 
+mod gaps;
 mod groups;
 mod offset_map;
 mod pass;
@@ -22,6 +23,7 @@ use std::sync::Arc;
 
 use vltava_types::{Offset, TimestampMs};
 
+pub(crate) use gaps::empty_batch_at;
 pub use offset_map::OffsetMapLimits;
 pub use pass::{CleanedUpTo, CleanerOptions, CleaningError, CleaningPass, CleaningStats, CleaningStep};
 pub use range::{CleanableRange, LogFacts, SegmentFacts, cleanable_range, dirtiest};

@@ -24,6 +24,7 @@ use vltava_types::{Offset, ProducerId, TimestampMs};
 use output::Output;
 use reading::{Cursor, ReadBatch};
 
+use super::gaps::last_batches_of_epochs;
 use super::groups::{GroupLimits, SegmentSizes, group_segments};
 use super::offset_map::{OffsetMap, OffsetMapLimits};
 use super::range::CleanableRange;
@@ -329,7 +330,9 @@ impl CleaningPass {
             let kept = self.clean_batch(&batch, context)?;
             output.is_changed |= kept.as_ref() != Some(&batch.bytes);
             output.drops_marker |= batch.header.is_control() && kept.is_none();
-            if let Some(kept) = kept {
+            let gap = std::mem::replace(&mut output.source_end, batch.header.next_offset())..batch.header.base_offset;
+            for kept in last_batches_of_epochs(&self.log.epochs, gap).inspect(|_| output.is_changed = true).chain(kept)
+            {
                 let header = BatchHeader::parse(&kept).expect("the batch was written or checked here");
                 headers.push((cleaned.len() as u64, header));
                 cleaned.extend_from_slice(&kept);

@@ -11,11 +11,11 @@ use std::ops::Range;
 use std::path::Path;
 
 use vltava_host::fs;
-use vltava_protocol::batch::{BatchBuilder, BatchHeader, empty_batch};
 use vltava_replication::EpochCache;
-use vltava_types::{BrokerEpoch, LeaderEpoch, Offset, TimestampMs};
+use vltava_types::{BrokerEpoch, LeaderEpoch, Offset};
 
 use super::{KafkaDirectory, KafkaLog, Stage, is_directory, list};
+use crate::cleaner::empty_batch_at;
 use crate::error::AtPath;
 use crate::import::ImportError;
 use crate::log_dir::{
@@ -119,11 +119,8 @@ fn fill_gap(directory: &Path, epochs: &EpochCache, mut gap: Range<Offset>) -> Re
     while gap.start < gap.end {
         let last_offset = gap.end.min(gap.start.plus(i32::MAX.into())).plus(-1);
         let epoch = epochs.epoch_of(last_offset).or(epochs.entries().first().map(|first| first.epoch));
-        let mut batch = BatchBuilder::new().base_offset(last_offset).leader_epoch(epoch.unwrap_or(LeaderEpoch::NONE));
-        batch.append(TimestampMs::NONE, None, None, &[]);
-        let header = BatchHeader::parse(&batch.build()).expect("the builder makes a valid batch");
         let path = file_path(directory, gap.start, LOG_SUFFIX);
-        fs::write(&path, empty_batch(&header)).at_or_full(&path)?;
+        fs::write(&path, empty_batch_at(last_offset, epoch.unwrap_or(LeaderEpoch::NONE))).at_or_full(&path)?;
         gap.start = last_offset.plus(1);
     }
     Ok(())

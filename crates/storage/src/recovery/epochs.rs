@@ -58,7 +58,7 @@ impl Recovery<'_> {
             segment.write_leader_epoch(batch.position, written)?;
         }
         if end_offset < base_offset {
-            // Apache Kafka's cleaner may have removed the last batches of earlier epochs.
+            // Until our cleaner has restored them, an imported log may lack the last batches of earlier epochs.
             self.adopt_checkpointed_epochs_below(base_offset.plus(1));
         }
         self.record_epoch(end_offset, written);

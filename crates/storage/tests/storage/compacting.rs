@@ -94,7 +94,7 @@ fn run(log: &mut Log, mut pass: CleaningPass, now: TimestampMs) -> Result<Offset
 }
 
 /// Cleans everything but the active segment.
-fn compact(log: &mut Log, cleaned_up_to: Option<Offset>, now: TimestampMs) -> Offset {
+pub fn compact(log: &mut Log, cleaned_up_to: Option<Offset>, now: TimestampMs) -> Offset {
     let pass = begin(log, cleaned_up_to, 1000, now);
     run(log, pass, now).expect("cleaned")
 }

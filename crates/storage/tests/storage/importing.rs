@@ -7,9 +7,10 @@ use std::sync::Arc;
 use vltava_host::fs;
 use vltava_storage::import::{Gap, GapKind, KafkaDirectory, LinkPlan};
 use vltava_storage::{LoadedLog, LogDir};
-use vltava_types::{BrokerEpoch, Offset};
+use vltava_types::{BrokerEpoch, Offset, TimestampMs};
 
-use crate::batch::{append, batch, config, edit, everything, list, show, show_batches};
+use crate::batch::{append, batch, config, create, edit, everything, list, read_all, show, show_batches, show_epochs};
+use crate::compacting;
 
 /// Writes `orders-0` with batches of two records, each segment as its base offset and those of its batches.
 fn write_kafka(root: &Path, segments: &[(i64, &[i64])], is_clean: bool) {
@@ -57,7 +58,7 @@ async fn gaps_and_empty_segments_of_compaction_are_no_damage() {
 
 /// Kafka's cleaner does not keep the last batch of an epoch.
 #[tokio::test]
-async fn epochs_that_begin_in_a_gap_keep_their_start() {
+async fn epochs_that_begin_in_a_gap_keep_their_start_also_in_a_copy() {
     for (is_clean, segments) in [true, false].into_iter().flat_map(|is_clean| [(is_clean, 1), (is_clean, 2)]) {
         let root = tempfile::tempdir().expect("a temporary directory");
         write_kafka(root.path(), &[(0, &[0][..]), (10, &[])][..segments], is_clean);
@@ -65,9 +66,15 @@ async fn epochs_that_begin_in_a_gap_keep_their_start() {
             |name: &str, bytes: &[u8]| fs::write(root.path().join("orders-0").join(name), bytes).expect("written");
         write("leader-epoch-checkpoint", b"0\n3\n1 0\n2 4\n3 8\n");
         edit(&root.path().join(format!("orders-0/{:020}.log", (segments - 1) * 10)), |it| it.extend(&batch(10, 2, 3)));
-        let log = import(root.path(), is_clean).await.log;
-        let starts = Vec::from_iter(log.epochs().entries().iter().map(|it| (it.epoch.0, it.start_offset.value())));
-        assert_eq!(starts, [(1, 0), (2, 4), (3, 8)]);
+        let mut log = import(root.path(), is_clean).await.log;
+        assert_eq!(show_epochs(&log), "1@0 2@4 3@8");
+        compacting::roll(&mut log);
+        for pass in 0..2 {
+            compacting::compact(&mut log, None, TimestampMs(0));
+            let mut copy = create(&root.path().join(format!("copy-{pass}")), config());
+            copy.append_as_follower(&read_all(&log.reader(), Offset(0))).expect("appended");
+            assert_eq!(show_epochs(&copy), "1@0 2@4 3@8");
+        }
     }
 }
 

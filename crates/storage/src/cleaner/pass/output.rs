@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use vltava_host::fs;
 use vltava_protocol::batch::BatchHeader;
+use vltava_types::Offset;
 
 use super::{CleaningError, PassLog};
 use crate::StorageError;
@@ -21,7 +22,9 @@ const WRITEBACK_BYTES: u64 = 512 << 10;
 pub(super) struct Output {
     pub segment: Segment,
     pub bytes_since_index_entry: u64,
-    /// Whether any batch was removed or rewritten.
+    /// The offset after the last batch that was read for it.
+    pub source_end: Offset,
+    /// Whether any batch was removed, rewritten or added.
     pub is_changed: bool,
     /// Whether a transaction marker was removed.
     pub drops_marker: bool,
@@ -30,7 +33,13 @@ pub(super) struct Output {
 impl Output {
     pub(super) fn create(log: &PassLog, group: &Range<usize>) -> Result<Self, StorageError> {
         let segment = Segment::create_cleaned(&log.directory, log.segments[group.start].base_offset)?;
-        Ok(Self { segment, bytes_since_index_entry: 0, is_changed: false, drops_marker: false })
+        Ok(Self {
+            source_end: segment.base_offset,
+            segment,
+            bytes_since_index_entry: 0,
+            is_changed: false,
+            drops_marker: false,
+        })
     }
 
     pub(super) fn write(
