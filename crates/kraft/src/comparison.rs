@@ -31,8 +31,6 @@ pub struct Summary {
     pub reported_gaps: Vec<Range<Offset>>,
     /// The cleaner may have changed the batches below this offset.
     pub cleaned_below: Offset,
-    /// Its cleanup policy has no retention.
-    pub is_only_compacted: bool,
     pub epochs: EpochCache,
 }
 
@@ -60,11 +58,6 @@ impl Replicas {
     pub fn new(mut summaries: BTreeMap<BrokerId, Summary>) -> Option<Self> {
         let newest = newest_epochs(&summaries);
         summaries.values_mut().for_each(|summary| summary.offsets.end = summary.shared_end(&newest));
-        // A log start offset would have reached the other replicas with their next fetch, and compaction does not move it.
-        let whole_logs = summaries.values().filter(|summary| summary.offsets.start == Offset(0));
-        let whole_below = whole_logs.map(|summary| summary.offsets.end).max().unwrap_or_default();
-        let late = summaries.values_mut().filter(|it| it.is_only_compacted && it.offsets.start < whole_below);
-        late.for_each(|summary| summary.offsets.start = Offset(0));
         summaries.retain(|_, summary| !summary.offsets.is_empty());
         (summaries.len() <= MAX_REPLICAS).then(|| Self(summaries.into_iter().collect()))
     }

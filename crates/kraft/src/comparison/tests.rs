@@ -86,7 +86,6 @@ impl Replica {
         Summary {
             offsets: Offset(self.start)..Offset(self.end),
             reported_gaps: vec![],
-            is_only_compacted: self.cleaned_below == i64::MAX,
             cleaned_below: Offset(self.cleaned_below),
             epochs: EpochCache::from_entries([(1, 0)].into_iter().chain(self.epochs.clone()).map(entry)),
         }
@@ -231,10 +230,8 @@ fn every_replica_that_lacks_a_record_is_named() {
 }
 
 #[test]
-fn a_compacted_log_may_start_late_unless_a_replica_has_fetched_on_from_offset_0() {
-    let from = |start, end| Replica { start, ..distinct(end).without(0..start) };
-    assert_eq!(differences(&[from(4, 9), from(5, 9), from(0, 4)]), []);
-    assert_eq!(differences(&[from(4, 9), from(0, 9)]), [(0, 0, 1)]);
+fn a_compacted_log_may_start_late_after_a_purge() {
+    assert_eq!(differences(&[Replica { start: 4, ..distinct(9).without(0..4) }, distinct(9)]), []);
 }
 
 #[test]

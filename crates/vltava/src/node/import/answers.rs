@@ -43,7 +43,6 @@ impl Replica {
         let start = if is_only_compacted { self.log.start_offset() } else { self.log.retained_from() };
         Ok(summary_to_wire(&Summary {
             offsets: start..self.log.end_offset()?,
-            is_only_compacted,
             reported_gaps: self.reported_gaps.clone(),
             cleaned_below: if is_compacted { Offset(i64::MAX) } else { self.log.cleaned_end() },
             epochs: self.log.epochs.clone(),
@@ -57,7 +56,6 @@ fn summary_to_wire(summary: &Summary) -> Answer {
     Answer {
         offsets: Some(range(&summary.offsets)),
         reported_gaps: summary.reported_gaps.iter().map(range).collect(),
-        is_only_compacted: summary.is_only_compacted,
         cleaned_below: summary.cleaned_below.value(),
         epochs: summary.epochs.entries().iter().map(start).collect(),
         ..Answer::default()
@@ -70,7 +68,6 @@ pub(super) fn summary_from_wire(answer: Answer) -> Summary {
     Summary {
         offsets: range(answer.offsets.unwrap_or_default()),
         reported_gaps: answer.reported_gaps.into_iter().map(range).collect(),
-        is_only_compacted: answer.is_only_compacted,
         cleaned_below: Offset(answer.cleaned_below),
         epochs: EpochCache::from_entries(answer.epochs.into_iter().map(entry)),
     }
