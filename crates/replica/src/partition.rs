@@ -163,6 +163,8 @@ struct State {
     sole_copy_in: Option<PartitionEpoch>,
     /// The end of the records that this replica may have acknowledged with acks=1, in this run or an earlier one.
     acknowledged_alone_below: Offset,
+    #[cfg(vltava_sim)]
+    resets: u64,
     /// The last epoch of a log that may have had unreplicated `acks=1` records at the last shutdown.
     stopped_in: Option<LeaderEpoch>,
     /// Whether other metadata may have committed any record of the log. That ends when it leads or matches a leader's.
@@ -252,6 +254,8 @@ impl Partition {
             matched_in: None,
             sole_copy_in: None,
             acknowledged_alone_below: offsets.log_end_offset,
+            #[cfg(vltava_sim)]
+            resets: 0,
             stopped_in,
             may_be_of_other_history: disk.log_dir.may_be_of_other_history(&name),
             was_handing_over: false,

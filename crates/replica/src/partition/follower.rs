@@ -363,6 +363,10 @@ impl Partition {
                 log.advance_log_start_offset(log_start_offset).map(|_| ())
             }
         };
+        #[cfg(vltava_sim)]
+        if matches!(action, FollowerAction::RestartAt(_)) {
+            state.resets += 1;
+        }
         state.acknowledged_alone_below = state.acknowledged_alone_below.min(state.role.offsets().log_end_offset);
         outcome.inspect_err(|error| self.on_write_failed(error))?;
         // A truncation or reset also lowers the checkpointed log start offset.

@@ -17,6 +17,8 @@ pub struct Inspection {
     pub leads: Option<LeaderInspection>,
     /// `None` once the log is closed.
     pub log: Option<LogReader>,
+    /// How often the follower has emptied its log to fetch it again.
+    pub resets: u64,
 }
 
 /// A leader's view of the partition.
@@ -73,6 +75,6 @@ impl Partition {
             }
         };
         let log = state.log.as_ref().map(vltava_storage::Log::reader);
-        Inspection { offsets: state.role.offsets(), leader_epoch, leads, log }
+        Inspection { offsets: state.role.offsets(), leader_epoch, leads, log, resets: state.resets }
     }
 }

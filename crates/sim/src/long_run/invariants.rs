@@ -75,6 +75,7 @@ struct Replica {
     partition: Weak<Partition>,
     high_watermark: Offset,
     log_start_offset: Offset,
+    resets: u64,
     /// The lower of its durable offset and its high watermark, when it last had a log.
     durable_committed: Offset,
     /// The log has been compared with the other replicas below this offset.
@@ -264,12 +265,15 @@ impl InvariantChecker {
         }
         let id = partition.id();
         // A replica that is being reset moves first to the leader's log start offset, and then back to the base offset
-        // of the batch that contains it.
-        let is_being_reset = offsets.log_start_offset == offsets.log_end_offset && !self.is_in_sync(broker, id);
+        // of the batch that contains it. It may have fetched records again before it is inspected.
+        let was_reset = self.replicas.get(&(broker, id)).is_some_and(|replica| replica.resets != seen.resets);
+        let is_being_reset =
+            (was_reset || offsets.log_start_offset == offsets.log_end_offset) && !self.is_in_sync(broker, id);
         let fresh = Replica {
             partition: Arc::downgrade(partition),
             high_watermark: offsets.high_watermark,
             log_start_offset: offsets.log_start_offset,
+            resets: seen.resets,
             durable_committed: Offset(0),
             compared_to: Offset(0),
             next_scan: Duration::ZERO,
@@ -290,6 +294,7 @@ impl InvariantChecker {
         }
         replica.high_watermark = offsets.high_watermark;
         replica.log_start_offset = offsets.log_start_offset;
+        replica.resets = seen.resets;
         if seen.log.is_some() {
             replica.durable_committed = offsets.durable_offset.min(offsets.high_watermark);
         }
