@@ -40,7 +40,8 @@ impl Recovery<'_> {
         if let (true, Some(last), Some(next)) = (last < end, at(last), at(end)) {
             // An earlier log may have rolled exactly here. It has older records, and lacks the snapshot of a shutdown.
             let timestamp = |segment: &Segment| none_if_corrupt(segment.first_timestamp());
-            let is_older = timestamp(next)?.zip(timestamp(last)?).is_some_and(|(next, last)| next < last);
+            // A batch without a timestamp, as one that fills a gap, is not older.
+            let is_older = timestamp(next)?.zip(timestamp(last)?).is_some_and(|(next, last)| (0..last).contains(&next));
             if !is_older || ends.values().next_back().is_some_and(|end| snapshots.contains(end)) {
                 return Ok(segments);
             }

@@ -56,6 +56,15 @@ async fn gaps_and_empty_segments_of_compaction_are_no_damage() {
     }
 }
 
+/// The operator has replaced the log with a longer copy, which has no snapshot at its end.
+#[tokio::test]
+async fn a_gap_at_a_recovery_point_that_is_too_low_does_not_end_the_log() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    write_kafka(root.path(), &[(0, &[0]), (6, &[6])], true);
+    fs::write(root.path().join("recovery-point-offset-checkpoint"), "0\n1\norders 0 2\n").expect("written");
+    assert_eq!(show(&import(root.path(), true).await.log), "0..=1@1 5..=5@1 6..=7@1");
+}
+
 /// Kafka's cleaner does not keep the last batch of an epoch.
 #[tokio::test]
 async fn epochs_that_begin_in_a_gap_keep_their_start_also_in_a_copy() {
