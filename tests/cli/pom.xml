@@ -19,7 +19,7 @@
       <artifactId>kafka_2.13</artifactId>
       <version>4.3.1</version>
     </dependency>
-    <!-- For tests/cluster/test_kafka_streams.py. -->
+    <!-- For tests/cluster/groups/test_kafka_streams.py. -->
     <dependency>
       <groupId>org.apache.kafka</groupId>
       <artifactId>kafka-streams</artifactId>

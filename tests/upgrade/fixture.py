@@ -1,4 +1,4 @@
-"""Writes the data directories that tests/cluster/test_upgrade.py opens.
+"""Writes the data directories that tests/cluster/upgrades/test_upgrade.py opens.
 
 From `tests/`: VLTAVA_BINARY=<the released binary> python -m upgrade.fixture upgrade/<release>.tar.gz
 """

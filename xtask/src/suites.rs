@@ -181,19 +181,27 @@ mod tests {
     use super::*;
     use crate::root;
 
-    /// The contents of the folder's test files.
+    /// The contents of the test files in the folder and its subfolders.
     fn test_files(folder: &Path) -> Vec<String> {
         let paths = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
         let is_test = |name: &str| name.starts_with("test_") && name.ends_with(".py");
-        let tests = paths.filter(|path| is_test(&path.file_name().unwrap().to_string_lossy()));
-        tests.map(|path| std::fs::read_to_string(path).unwrap()).collect()
+        let mut files = Vec::new();
+        for path in paths {
+            if path.is_dir() {
+                files.extend(test_files(&path));
+            } else if is_test(&path.file_name().unwrap().to_string_lossy()) {
+                files.push(std::fs::read_to_string(path).unwrap());
+            }
+        }
+        files
     }
 
     #[test]
     fn every_python_test_belongs_to_a_suite() {
         let is_suite = |name: &str| SUITES.iter().any(|suite| suite.name == name && suite.phase != OnRequest);
         let folders = std::fs::read_dir(root().join("tests")).unwrap().map(|entry| entry.unwrap().path());
-        for folder in folders.filter(|path| path.is_dir()) {
+        // Each client has a suite of its own, which the next test checks.
+        for folder in folders.filter(|path| path.is_dir() && !path.ends_with("clients")) {
             let name = folder.file_name().unwrap().to_string_lossy().replace('_', "-").replace("power", "power-cuts");
             let files = test_files(&folder);
             assert!(files.is_empty() || is_suite(&name), "no suite runs {}", folder.display());

@@ -4,8 +4,8 @@ import re
 
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
-from test_log_output import write_to_new_topic
 
+from cluster.monitoring.test_log_output import write_to_new_topic
 from harness import doctor, wire
 from harness.commands import run_vltava
 from harness.processes import Cluster, kill_together, replicated_on, wait_for

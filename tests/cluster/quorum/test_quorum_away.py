@@ -3,8 +3,8 @@
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from test_health import LOST, readiness
 
+from cluster.monitoring.test_health import LOST, readiness
 from harness import wire
 from harness.history import EAGER
 from harness.links import linked_cluster

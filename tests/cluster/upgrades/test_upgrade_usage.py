@@ -18,7 +18,7 @@ from harness.startup import command, rows
 from harness.topics import produce
 from schemas.rest import SETTINGS
 
-FILES = sorted((Path(__file__).parents[1] / "upgrade/usage").glob("*.toml"))
+FILES = sorted((Path(__file__).parents[2] / "upgrade/usage").glob("*.toml"))
 RELEASES = {file.stem: tomllib.loads(file.read_text()) for file in FILES}
 
 

@@ -10,7 +10,7 @@ from harness.commands import run_vltava
 from harness.kafka import KafkaCluster
 from harness.processes import binary, free_ports, wait_for
 
-IMAGE_SETTINGS = Path(__file__).parents[2] / "deploy/image/server.properties"
+IMAGE_SETTINGS = Path(__file__).parents[3] / "deploy/image/server.properties"
 TOPICS = {"CONFIG_STORAGE_TOPIC": "configs", "OFFSET_STORAGE_TOPIC": "offsets"}
 DEBEZIUM_WORKER = TOPICS | {"BOOTSTRAP_SERVERS": "broker:9092"}
 WORKER = {f"CONNECT_{name}": value for name, value in DEBEZIUM_WORKER.items()}

@@ -17,7 +17,7 @@ from harness.connect import Worker, write_properties
 from harness.processes import Broker, Cluster, binary, wait_for
 from harness.small_disk import SmallDisk
 
-CRATES = Path(__file__).resolve().parents[2] / "crates"
+CRATES = Path(__file__).resolve().parents[3] / "crates"
 
 
 @pytest.fixture

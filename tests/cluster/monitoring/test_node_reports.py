@@ -3,8 +3,8 @@
 import subprocess
 
 import pytest
-from test_clocks import with_clock_offset
 
+from cluster.storage.test_clocks import with_clock_offset
 from harness import doctor, wire
 from harness.log_files import partition_directory
 from harness.processes import LOOPBACK, binary, wait_for
