@@ -1,9 +1,8 @@
-//! Generates messages and services from `/proto`, without an installed protocol compiler.
+//! Generates messages and services from `proto/`, without an installed protocol compiler.
 
 use std::path::{Path, PathBuf};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    // A symbolic link in the repository; `cargo package` copies the files behind it.
     // The directory is read at run time, because checkouts that share a target directory share this program.
     let proto = Path::new(&std::env::var("CARGO_MANIFEST_DIR")?).join("proto");
     println!("cargo:rerun-if-changed={}", proto.join("vltava").display());

@@ -45,6 +45,7 @@ pub const DEPLOYMENT: &[&str] = &[
     "PyYAML==6.0.3",
     "kubernetes-validate==1.34.1",
     "cel-python==0.5.0",
+    "docker==7.1.0",
 ];
 pub const CONTAINERS: &[&str] =
     &[PYTEST, PYTEST_TIMEOUT, "confluent-kafka==2.16.1", "PyYAML==6.0.3", "testcontainers==4.15.0"];
