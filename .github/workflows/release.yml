@@ -1,7 +1,7 @@
 # A tag such as v0.1.4 drafts a release with the artifacts of `cargo xtask release` for x86-64 and Arm Linux and for macOS,
 # once CI and the long suites have passed on its commit. If the repository variable PUBLISH is `true`, it also publishes the
 # packages and the images. PyPI and npm must trust this workflow and its environment `release`, whose required
-# reviewers approve the publication.
+# reviewers approve the publication. A maintainer publishes the first version on npm: see CONTRIBUTING.md.
 # Checked with actionlint. It has not run on GitHub yet.
 name: Release
 
@@ -80,9 +80,11 @@ jobs:
     timeout-minutes: 30
     environment: release
     permissions:
+      contents: read
       id-token: write
       packages: write
     steps:
+      - uses: actions/checkout@v4
       - uses: actions/download-artifact@v4
         with:
           pattern: artifacts-*
@@ -113,9 +115,4 @@ jobs:
         with:
           node-version: 24
       - name: Publish one npm package with the binaries of all platforms
-        run: |
-          for package in assets/vltava-cluster-*.tgz; do tar -xzf "$package"; done
-          cd package
-          # The registry compares it with the provenance.
-          npm pkg set "repository.url=git+$GITHUB_SERVER_URL/$GITHUB_REPOSITORY.git"
-          npm publish
+        run: deploy/packages/publish-npm "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" assets/vltava-cluster-*.tgz

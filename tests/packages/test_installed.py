@@ -86,3 +86,19 @@ def test_the_npm_package_passes_the_example(project):
     """
     printed = run("node", "--eval", unstopped)
     assert "vltava.unknown" in printed and "absent-0 does not exist" in printed
+
+
+def test_the_npm_package_passes_the_example_under_yarn_4(project):
+    """By default Yarn keeps a package in a zip file, from which no program can be started."""
+    directory, run = project
+    # Yarn ignores npm's settings, such as a mirror, so npm does the downloads.
+    run("npm", "install", "--prefix=tools", "--no-audit", "--no-fund", "@yarnpkg/cli-dist@4.19.0")
+    run("npm", "pack", "kafkajs@2.2.4")
+    yarn = "tools/node_modules/.bin/yarn"
+    variables = {"YARN_ENABLE_NETWORK": "0", "YARN_ENABLE_TELEMETRY": "0",
+                 "YARN_GLOBAL_FOLDER": str(directory / "yarn")}
+    (directory / "package.json").write_text('{"type": "module"}')
+    (directory / "failover.test.mjs").write_text(block("js"))
+    run(yarn, "add", f"vltava-cluster@file:{package('*.tgz')}", "./kafkajs-2.2.4.tgz", **variables)
+    assert (directory / ".pnp.cjs").exists()
+    assert "# pass 1" in run(yarn, "node", "--test", "--test-reporter=tap", "failover.test.mjs", **variables)
