@@ -27,8 +27,8 @@ from harness.topics import consume
 from . import archives, fixture
 from .power_loss import drop_unsynced_tails
 
-RELEASES = ["865f5ab", "b2f62a8", "db78b2b"]
-#: The Streams library of db78b2b writes its store and changelog with the code of b2f62a8.
+RELEASES = ["865f5ab", "b2f62a8", "db78b2b", "8ce3c53"]
+#: The Streams library of each later release writes its store and changelog with the code of b2f62a8.
 STREAMS_RELEASES = ["865f5ab", "b2f62a8"]
 
 #: A transaction times out by the wall clock, at most 25 days after its start. The fixture's broker therefore runs a

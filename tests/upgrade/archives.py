@@ -11,7 +11,8 @@ from pathlib import Path
 
 def unpack(name: str, directory: Path) -> None:
     with tarfile.open(Path(__file__).with_name(f"{name}.tar.gz")) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)
+        # `data_filter` would refuse the absolute links to a journal's volume.
+        archive.extraction_filter = getattr(tarfile, "tar_filter", None)
         archive.extractall(directory)
 
 
@@ -37,6 +38,7 @@ def pack(destination: Path, root: Path, names: Iterable[str]) -> None:
             entry.size = 0  # It holds 64 MiB of space and no data.
         elif entry.isfile():
             assert bytes(root) not in (root / entry.name).read_bytes(), f"{entry.name} contains the path {root}"
+        assert str(root) not in entry.linkname, f"{entry.name} links to {entry.linkname}"
         return entry
 
     with tarfile.open(destination, "w:gz") as archive:

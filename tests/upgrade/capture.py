@@ -1,4 +1,4 @@
-"""Writes the offsets and records of two change-capture connectors: one that streams, and one within its snapshot.
+"""Writes the offsets and records of change-capture connectors: three that stream, and one within its snapshot.
 
 The archive omits the database, because `Shop` builds one in which the offsets are valid. It needs PostgreSQL 15 or
 later. From `tests/`:
@@ -26,17 +26,24 @@ FIRST_SEGMENT = 16
 
 #: Each connector has a table, a slot, a publication and a topic prefix of its name.
 STREAMING, INTERRUPTED = "streaming", "interrupted"
+#: The tables that a test migrates, with their numbers of columns. The offset has the state of `wide` compressed.
+MIGRATED = {"narrow": 2, "wide": 100}
+#: The WAL position of each connector's offset.
+POSITIONS = "positions.json"
 
 
 class Shop(Database):
-    """A database whose identity, table OIDs and WAL segments are the same whenever it is built."""
+    """A database whose identity, table OIDs, transaction ids and WAL segments are the same whenever it is built."""
 
     def __init__(self) -> None:
         super().__init__()
         # The identifier is the file's first field. pg_resetwal corrects the checksum, and begins a WAL that matches.
         with (self.directory / "data/global/pg_control").open("r+b") as control:
             control.write(SYSTEM_IDENTIFIER.to_bytes(8, sys.byteorder))
-        self.run(str(self.bin / "pg_resetwal"), "--force", f"--next-wal-file={1:08X}{FIRST_SEGMENT:016X}", "data")
+        self.run(str(self.bin / "pg_resetwal"), "--force", f"--next-wal-file={1:08X}{FIRST_SEGMENT:016X}",
+                 "--next-transaction-id=2000", "data")
+        # An automatic ANALYZE would take a transaction id.
+        (self.directory / "data/postgresql.auto.conf").write_text("autovacuum = off\n")
 
     def create_tables(self) -> None:
         """No record can hold the price of row 3 of `interrupted`, so that table's snapshot stops there."""
@@ -45,7 +52,11 @@ class Shop(Database):
                      f"CREATE PUBLICATION {name} FOR TABLE {name}")
         self.sql(f"INSERT INTO {INTERRUPTED} VALUES (1, 1), (2, 2), (3, 'NaN'), (4, 4);"
                  f"INSERT INTO {STREAMING} VALUES (1, 1), (2, 2)")
-        for name in (INTERRUPTED, STREAMING):
+        for name, count in MIGRATED.items():
+            columns = ", ".join(f"column_{number} int" for number in range(1, count))
+            self.sql(f"CREATE TABLE {name} (id int PRIMARY KEY, {columns}); INSERT INTO {name} VALUES (1, 1);"
+                     f"CREATE PUBLICATION {name} FOR TABLE {name}")
+        for name in (INTERRUPTED, STREAMING, *MIGRATED):
             self.sql(f"SELECT pg_create_logical_replication_slot('{name}', 'pgoutput')")
 
     def make_captured_changes(self) -> None:
@@ -56,6 +67,10 @@ class Shop(Database):
         """Switches to the next WAL segment, and commits a transaction there that changes no row."""
         self.sql("SELECT pg_switch_wal(); CREATE TEMPORARY TABLE flush ()")
         assert int(self.sql("SELECT pg_current_wal_lsn() - '0/0'")) // WAL_SEGMENT_BYTES == segment
+
+    def advance_slots(self, positions: dict[str, int]) -> None:
+        for name, position in positions.items():
+            self.sql(f"SELECT pg_replication_slot_advance('{name}', '0/0'::pg_lsn + {position})")
 
     def connector(self, name: str) -> dict[str, object]:
         return {
@@ -71,7 +86,7 @@ class Shop(Database):
 
 
 def worker_of(installation: Installation, name: str) -> Worker:
-    """The offset of `streaming` is in a file. `interrupted` runs exactly once, so its offset is in a topic."""
+    """`interrupted` runs exactly once, so its offset is in a topic. The other offsets are in a file."""
     worker = installation.worker(exactly_once=name == INTERRUPTED)
     worker.settings |= {"key.converter.schemas.enable": "false", "offset.flush.interval.ms": 100,
                         "value.converter": worker.settings["key.converter"], "value.converter.schemas.enable": "false"}
@@ -93,16 +108,21 @@ def changes(installation: Installation, name: str) -> list[tuple[str, int]]:
 
 def fill(old: Installation, shop: Shop) -> None:
     streaming, interrupted = worker_of(old, STREAMING), worker_of(old, INTERRUPTED)
+    names, captured_end = [STREAMING, *MIGRATED], (FIRST_SEGMENT + 1) * WAL_SEGMENT_BYTES
     shop.create_tables()
     try:
-        streaming.start(shop.connector(STREAMING))
-        wait_for("the snapshot", lambda: len(changes(old, STREAMING)) == 2, 60)
+        streaming.start(*map(shop.connector, names))
+        wait_for("the snapshots", lambda: [len(changes(old, name)) for name in names] == [2, 1, 1], 60)
         shop.make_captured_changes()
-        wait_for("the offset", lambda: offset(streaming, STREAMING)["lsn"] > (FIRST_SEGMENT + 1) * WAL_SEGMENT_BYTES)
+        wait_for("the offsets", lambda: all(offset(streaming, name)["lsn"] > captured_end for name in names))
+        assert [offset(streaming, name)["vltava_tables"].startswith("{") for name in MIGRATED] == [True, False]
+        positions = {name: offset(streaming, name)["lsn"] for name in names}
         streaming.stop()
         interrupted.start(shop.connector(INTERRUPTED))
         interrupted.wait_for_failure(INTERRUPTED)
         assert offset(interrupted, INTERRUPTED)["vltava_snapshot_key"] == '["2"]'
+        positions[INTERRUPTED] = offset(interrupted, INTERRUPTED)["lsn"]
+        (old.directory / POSITIONS).write_text(json.dumps(positions))
         interrupted.stop()
     finally:
         streaming.kill()
@@ -110,7 +130,7 @@ def fill(old: Installation, shop: Shop) -> None:
 
 
 def main() -> None:
-    with archives.workspace(__doc__, ["broker-1/data", "connect/offsets"]) as root:
+    with archives.workspace(__doc__, ["broker-1/data", "connect/offsets", POSITIONS]) as root:
         old, shop = Installation(root), Shop()
         try:
             shop.start()

@@ -5,8 +5,15 @@ use std::process::Command;
 use crate::upgrade::LAST_RELEASE;
 use crate::{install, root, run};
 
-/// The crates that users write programs against. A test of `vltava-connect` covers what it re-exports.
-const LIBRARIES: [&str; 3] = ["vltava-client", "vltava-connect", "vltava-streams"];
+/// The crates that users write programs against. A test of `vltava-connect` covers the paths of what it re-exports.
+const LIBRARIES: [&str; 6] = [
+    "vltava-client",
+    "vltava-connect",
+    "vltava-connect-api",
+    "vltava-connect-converters",
+    "vltava-connectors",
+    "vltava-streams",
+];
 
 /// Fails if cargo-semver-checks finds a change that can stop a released program from compiling.
 pub fn check() -> anyhow::Result<()> {

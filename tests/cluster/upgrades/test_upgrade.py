@@ -19,6 +19,7 @@ LEVELS_OF_DB78B2B = {
     "security.version": 1, "share.state.version": 1, "share.version": 2, "storage.version": 1, "streams.version": 1,
     "transaction.version": 2,
 }
+LEVELS = {"db78b2b": LEVELS_OF_DB78B2B, "8ce3c53": LEVELS_OF_DB78B2B | {"balancer.version": 2, "controller.version": 4}}
 
 
 @pytest.fixture
@@ -128,13 +129,13 @@ def test_data_of_the_third_release_is_whole_and_keeps_its_formation_id(upgraded,
     assert fixture.send_event(broker, fixture.EVENTS) == ("NONE", fixture.EVENTS)
 
 
-@pytest.mark.parametrize("release", ["db78b2b"])
-def test_data_of_the_fourth_release_is_whole_and_keeps_its_levels(upgraded, release, tmp_path):
+@pytest.mark.parametrize("release", LEVELS)
+def test_data_of_a_later_release_is_whole_and_keeps_its_levels(upgraded, release, tmp_path):
     (broker,) = upgraded.brokers
     archives.unpack(release, tmp_path / "released")
     (released,) = fixture.single_broker(tmp_path / "released" / upgraded.directory.name).brokers
     assert_whole(upgraded)
-    assert {name: level for name, level in finalized(broker).items() if level} == LEVELS_OF_DB78B2B
+    assert {name: level for name, level in finalized(broker).items() if level} == LEVELS[release]
     assert set(recorded(released)) <= set(recorded(broker)), "the release must still accept the directory"
 
     finalize_and_restart(upgraded)

@@ -18,7 +18,7 @@ from upgrade.levels import finalize_and_restart
 END_TXN = 26
 
 pytestmark = pytest.mark.parametrize("release, stage", scope="module", argvalues=[
-    *((release, "unfinalized") for release in RELEASES), *((release, "finalized") for release in RELEASES[-2:]),
+    *((release, "unfinalized") for release in RELEASES), *((release, "finalized") for release in RELEASES[1:]),
 ])
 
 

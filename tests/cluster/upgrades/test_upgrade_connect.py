@@ -1,14 +1,21 @@
 """Distributed workers and change capture continue from the topics and offsets of an earlier release."""
 
+import json
+
 import pytest
 
 from harness.processes import wait_for
 from upgrade import archives, capture, workers
 from upgrade.all_features import LINES, Installation
-from upgrade.capture import FIRST_SEGMENT, INTERRUPTED, STREAMING, Shop, changes
+from upgrade.capture import FIRST_SEGMENT, INTERRUPTED, MIGRATED, STREAMING, Shop, changes
 from upgrade.workers import get, wait_state
 
-pytestmark = pytest.mark.parametrize("release", ["db78b2b"], scope="module")
+RELEASES_WITH_TABLE_STATE = ["8ce3c53"]
+
+
+@pytest.fixture(scope="module", params=[*RELEASES_WITH_TABLE_STATE, "db78b2b"])
+def release(request):
+    return request.param
 
 
 def upgrade(archive, directory):
@@ -32,14 +39,19 @@ def with_capture(release, tmp_path_factory):
 
 
 @pytest.fixture(scope="module")
-def shop():
-    """Its slots are behind the stored offsets, so only an offset keeps the captured changes from being repeated."""
+def shop(release, with_capture):
+    """For 0.1.3 its slots are behind the offsets, so only an offset keeps the captured changes from being repeated.
+
+    A later offset has the time of its last commit. With such slots, it would show that the database was rebuilt.
+    """
     shop = Shop()
     try:
         shop.start()
         shop.create_tables()
         shop.make_captured_changes()
         shop.enter_segment(FIRST_SEGMENT + 2)
+        if release != "db78b2b":
+            shop.advance_slots(json.loads((with_capture.directory / capture.POSITIONS).read_text()))
         yield shop
     finally:
         shop.destroy()
@@ -100,6 +112,22 @@ def test_change_capture_continues_without_a_repetition_or_a_gap(with_capture, sh
         shop.sql(f"INSERT INTO {name} VALUES (5, 5)")
         wait_for_records(len(expected))
         assert changes(with_capture, name) == captured + expected
+        assert worker.task(name)["gaps"] == 0
+    finally:
+        worker.kill()
+
+
+@pytest.mark.parametrize("release", RELEASES_WITH_TABLE_STATE, indirect=True)
+@pytest.mark.parametrize("name", MIGRATED)
+def test_change_capture_rereads_a_table_that_was_migrated_during_the_upgrade(with_capture, shop, name):
+    """The WAL has no change of a row, so only the stored state of the table shows the migration."""
+    worker, topic = capture.worker_of(with_capture, name), f"{name}.public.{name}"
+    shop.sql(f"ALTER TABLE {name} ADD COLUMN stock int DEFAULT 7")
+    try:
+        worker.start(shop.connector(name))
+        wait_for("the incremental snapshot", lambda: len(changes(with_capture, name)) > 1, 60, 0.2)
+        before, after = (json.loads(record.value()) for record in with_capture.read(topic))
+        assert (after["source"]["snapshot"], after["after"]) == ("incremental", before["after"] | {"stock": 7})
         assert worker.task(name)["gaps"] == 0
     finally:
         worker.kill()

@@ -15,7 +15,7 @@ from upgrade.replicas import ABSENT, DRAINING, KEEPER, LATER, SHARED, TAIL, WINN
 SET_ASIDE_TAIL = list(enumerate(TAIL, 1))
 
 
-@pytest.fixture(params=["db78b2b"])
+@pytest.fixture(params=["db78b2b", "8ce3c53"])
 def cluster(request, tmp_path):
     """Each test starts the brokers that it needs."""
     archives.unpack(f"{request.param}-replicas", tmp_path)
@@ -90,7 +90,8 @@ def test_the_balancer_keeps_its_settings_brokers_move_and_pins(cluster):
 
         return wait_for(f"a plan for {topic}", planned)
 
-    balancing.ask(cluster, {"Activate": {"brokers": [ABSENT]}})
+    # The drained broker is then joining, so the balancer plans to fill it.
+    balancing.ask(cluster, {"Activate": {"brokers": [ABSENT, DRAINING]}})
     balancing.ask(cluster, "Resume")
     assert "pinned" not in wait_planned("unpinned")
     command(broker, "balancer", "unpin", "pinned")

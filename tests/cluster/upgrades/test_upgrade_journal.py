@@ -1,0 +1,64 @@
+"""The journal that an earlier release left at a power loss is replayed, in the log directory and on its own volume."""
+
+import shutil
+
+import pytest
+
+from harness.startup import refusal
+from harness.topics import consume
+from upgrade import archives, fixture, journal
+from upgrade.journal import EVENTS, IN_LOG_DIR, ON_VOLUME, SETTING, SNAPSHOT, VOLUME
+from upgrade.levels import finalize_and_restart
+
+DAMAGED = "part of the journal is torn, corrupt or missing"
+
+
+@pytest.fixture(params=["8ce3c53"])
+def cluster(request, placement, tmp_path):
+    """It has not started."""
+    archives.unpack(f"{request.param}-journal", tmp_path)
+    cluster = journal.cluster_of(tmp_path, placement)
+    yield cluster
+    cluster.destroy()
+
+
+def values(cluster):
+    cluster.wait_in_sync("events")
+    return [record.value() for record in consume(cluster, "events")]
+
+
+@pytest.mark.parametrize("placement, change", [
+    (IN_LOG_DIR, "none"), (ON_VOLUME, "none"), (ON_VOLUME, "setting-removed"), (ON_VOLUME, "volume-moved"),
+])
+def test_records_that_only_the_journal_holds_are_served(cluster, change):
+    broker, last = cluster.broker(1), len(EVENTS) - 1
+    [segment] = broker.data.glob("events-0/*.log")
+    assert not any(event in segment.read_bytes() for event in EVENTS[-5:])
+    if change == "setting-removed":
+        del broker.settings[SETTING]
+    elif change == "volume-moved":
+        broker.settings[SETTING] = str((broker.directory / VOLUME).rename(broker.directory / "moved"))
+
+    assert values(cluster.start()) == EVENTS
+    assert fixture.send_event(broker, last) == ("NONE", last), "a retry must be recognized"
+    finalize_and_restart(cluster)
+    assert values(cluster) == EVENTS
+    assert DAMAGED not in broker.log_text()
+
+
+@pytest.mark.parametrize("placement", [IN_LOG_DIR])
+def test_a_lost_journal_is_reported(cluster):
+    broker = cluster.broker(1)
+    for file in broker.data.glob("vltava-journal-?"):
+        file.unlink()
+    cluster.start()
+    assert DAMAGED in broker.log_text()
+
+
+@pytest.mark.parametrize("placement", [ON_VOLUME])
+def test_a_volume_that_is_missing_or_lacks_the_last_record_is_refused(cluster):
+    broker = cluster.broker(1)
+    shutil.rmtree(broker.directory / VOLUME)
+    assert "is missing, unreadable or outdated" in refusal(broker)
+    (broker.directory / SNAPSHOT).rename(broker.directory / VOLUME)
+    assert "is missing, unreadable or outdated" in refusal(broker)
