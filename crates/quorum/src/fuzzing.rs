@@ -3,9 +3,10 @@
 use bytes::Bytes;
 use vltava_peer::fuzzing::{raft_message as decode, snapshot_header};
 
-use crate::encoding::{decode_payload, decode_snapshot_meta, encode_payload};
-use crate::state_file::StateFile;
-use crate::{snapshot, wire};
+use crate::raft::encoding::{decode_payload, decode_snapshot_meta, encode_payload};
+use crate::raft::wire;
+use crate::store::snapshot;
+use crate::store::state_file::StateFile;
 
 /// Decodes a Raft message into OpenRaft's type.
 pub fn raft_message(kind: u8, bytes: Bytes) {

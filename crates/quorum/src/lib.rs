@@ -22,62 +22,26 @@
 //! pause for a leader failure, but the voters that still have contact with the leader reject its pre-vote.
 //! Both times stretch while heartbeats keep arriving late (ADR 24).
 
-mod active_controller;
-mod activity;
-mod admission;
-mod balancing;
-mod clones;
-mod damage;
-mod discovery;
-mod election_delay;
-mod encoding;
-mod entry_size;
-mod features;
-mod formation;
+mod controller;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod handle;
-mod history;
-mod identity;
-mod lease;
-mod log_store;
 mod membership;
-mod metrics;
-mod network;
-#[cfg(vltava_sim)]
-pub mod observer;
-mod peers;
-#[cfg(vltava_sim)]
-pub mod power_loss;
-mod pre_vote;
-mod probe;
-mod reachability;
+mod raft;
 pub mod recovery;
-mod reserve;
-mod retained;
-mod role_state;
-mod runtime;
 mod service;
-mod session;
-mod snapshot;
-mod standalone;
-mod state_file;
-mod state_machine;
-mod status;
-mod step_down;
-mod stored_member;
+mod store;
 #[cfg(test)]
 mod testing;
-mod transfers;
-mod types;
-mod voters;
-mod wire;
-mod witness;
 
-pub use activity::Activity;
-pub use damage::metadata_log_owner;
+pub use controller::activity::Activity;
 pub use handle::{DEFAULT_ELECTION_TIMEOUT, Handle, QuorumConfig, StartError, Unavailable};
-pub use standalone::SeparateCluster;
-pub use status::{QuorumStatus, ReplicaStatus};
-pub use stored_member::StoredMember;
-pub use voters::Voters;
+pub use membership::standalone::SeparateCluster;
+pub use membership::status::{QuorumStatus, ReplicaStatus};
+pub use membership::voters::Voters;
+pub use store::damage::metadata_log_owner;
+#[cfg(vltava_sim)]
+pub use store::observer;
+#[cfg(vltava_sim)]
+pub use store::power_loss;
+pub use store::stored_member::StoredMember;

@@ -11,6 +11,16 @@
 //! The leader removes a learner that is unreachable and not registered as a broker, because it would otherwise try to
 //! reach it forever. If the learner returns, it asks to join again.
 
+pub(crate) mod clones;
+pub(crate) mod discovery;
+pub(crate) mod formation;
+pub(crate) mod history;
+pub(crate) mod identity;
+pub(crate) mod standalone;
+pub(crate) mod status;
+pub(crate) mod voters;
+pub(crate) mod witness;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,12 +34,11 @@ use vltava_metadata::{ClusterImage, MetadataRecord};
 use vltava_peer::raft::JoinResponse;
 use vltava_types::BrokerId;
 
-use crate::clones;
-use crate::history::{LogSummary, REMEDY};
-use crate::identity::Identity;
-use crate::metrics::current;
-use crate::state_machine::Raft;
-use crate::types::{Member, RaftMetrics, broker_id};
+use crate::raft::metrics::current;
+use crate::raft::types::{Member, RaftMetrics, broker_id};
+use crate::store::state_machine::Raft;
+use history::{LogSummary, REMEDY};
+use identity::Identity;
 
 /// How long an orderly shutdown waits for another leader.
 pub(crate) const HANDOVER_DEADLINE: Duration = Duration::from_secs(2);
@@ -411,7 +420,7 @@ mod tests {
     use vltava_types::{DirectoryId, Uuid};
 
     use super::*;
-    use crate::types::{Membership, StoredMembership, log_id};
+    use crate::raft::types::{Membership, StoredMembership, log_id};
 
     fn member(directory: u8, port: u16) -> Member {
         let endpoint = Endpoint { host: "a".to_owned(), port, security_protocol: "PLAINTEXT".to_owned() };

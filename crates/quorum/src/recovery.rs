@@ -23,11 +23,11 @@ use vltava_storage::SetAsideReason;
 use vltava_types::Uuid;
 
 use crate::QuorumConfig;
-use crate::log_store::{LOG_DIRECTORY, create_log};
-use crate::reserve::Reserve;
-use crate::snapshot::Snapshots;
-use crate::state_file::{STATE_FILE, StateFile};
-use crate::types::{Member, Membership, SnapshotMeta, StoredMembership, Vote, log_id};
+use crate::raft::types::{Member, Membership, SnapshotMeta, StoredMembership, Vote, log_id};
+use crate::store::log_store::{LOG_DIRECTORY, create_log};
+use crate::store::reserve::Reserve;
+use crate::store::snapshot::Snapshots;
+use crate::store::state_file::{STATE_FILE, StateFile};
 
 pub use successor::{RunningQuorum, check_quorum_is_down, has_recovered_node};
 pub use surviving_log::SurvivingLog;

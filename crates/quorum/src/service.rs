@@ -19,20 +19,22 @@ use vltava_peer::raft::{
 };
 use vltava_types::BrokerId;
 
-use crate::active_controller::{Event, LeaderContact, Request};
-use crate::admission::Admission;
-use crate::election_delay::ElectionDelay;
-use crate::encoding::decode_snapshot_meta;
-use crate::features::FeatureService;
-use crate::history::{self, LogSummary};
-use crate::identity::{Identity, directory_from_wire, directory_to_wire, incarnation_to_wire, membership_index};
-use crate::membership::Join;
-use crate::metrics;
-use crate::pre_vote::{Candidacy, PreVoteLock};
+use crate::controller::active_controller::{Event, LeaderContact, Request};
+use crate::controller::features::FeatureService;
+use crate::controller::reachability;
+use crate::membership::history::{self, LogSummary};
+use crate::membership::identity::{
+    Identity, directory_from_wire, directory_to_wire, incarnation_to_wire, membership_index,
+};
+use crate::membership::{Join, status};
+use crate::raft::admission::Admission;
+use crate::raft::election_delay::ElectionDelay;
+use crate::raft::encoding::decode_snapshot_meta;
+use crate::raft::pre_vote::{Candidacy, PreVoteLock};
+use crate::raft::types::{Member, Snapshot, SnapshotMeta, TypeConfig, term_of};
+use crate::raft::{metrics, wire};
 use crate::recovery::successor;
-use crate::state_machine::{Raft, SnapshotData};
-use crate::types::{Member, Snapshot, SnapshotMeta, TypeConfig, term_of};
-use crate::{reachability, status, wire};
+use crate::store::state_machine::{Raft, SnapshotData};
 
 /// The handlers of the control plane.
 pub(crate) struct Service {

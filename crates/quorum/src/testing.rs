@@ -13,13 +13,13 @@ use vltava_host::task;
 use vltava_metadata::{ClusterImage, Endpoint};
 use vltava_types::IncarnationId;
 
-use crate::election_delay::ElectionDelay;
-use crate::identity::Identity;
-use crate::log_store::LogStore;
-use crate::network::Network;
-use crate::pre_vote::PreVoteLock;
-use crate::state_machine::{Raft, StateMachine};
-use crate::types::Member;
+use crate::membership::identity::Identity;
+use crate::raft::election_delay::ElectionDelay;
+use crate::raft::network::Network;
+use crate::raft::pre_vote::PreVoteLock;
+use crate::raft::types::Member;
+use crate::store::log_store::LogStore;
+use crate::store::state_machine::{Raft, StateMachine};
 
 pub(crate) type Images = watch::Receiver<Arc<ClusterImage>>;
 

@@ -12,8 +12,8 @@ use vltava_metadata::ClusterImage;
 
 use super::successor::{ask, has_recovery_between, is_other_formation, own_term};
 use crate::SeparateCluster;
-use crate::identity::Identity;
-use crate::types::broker_id;
+use crate::membership::identity::Identity;
+use crate::raft::types::broker_id;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 

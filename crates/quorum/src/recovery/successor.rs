@@ -12,12 +12,12 @@ use vltava_peer::raft::DescribeResponse;
 use vltava_types::BrokerId;
 
 use super::SurvivingLog;
-use crate::discovery::Answer;
-use crate::history::{self, LogSummary};
-use crate::identity::Identity;
-use crate::peers::{describe, dial};
-use crate::state_machine::Raft;
-use crate::types::{broker_id, term_of};
+use crate::membership::discovery::Answer;
+use crate::membership::history::{self, LogSummary};
+use crate::membership::identity::Identity;
+use crate::raft::peers::{describe, dial};
+use crate::raft::types::{broker_id, term_of};
+use crate::store::state_machine::Raft;
 use crate::{QuorumConfig, SeparateCluster};
 
 /// A running node shows that the quorum must not be recovered now.

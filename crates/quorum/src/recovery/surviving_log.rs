@@ -10,12 +10,12 @@ use vltava_metadata::{ClusterImage, Endpoint};
 use vltava_protocol::batch::{self, BatchView};
 use vltava_types::{BrokerId, TimestampMs};
 
-use crate::damage::segments;
-use crate::log_store::decode_entry;
-use crate::snapshot::Snapshots;
-use crate::state_file::StateFile;
-use crate::state_machine::{decode_supported, stamp};
-use crate::types::{Entry, LogId, Membership, Payload, broker_id, term_of};
+use crate::raft::types::{Entry, LogId, Membership, Payload, broker_id, term_of};
+use crate::store::damage::segments;
+use crate::store::log_store::decode_entry;
+use crate::store::snapshot::Snapshots;
+use crate::store::state_file::StateFile;
+use crate::store::state_machine::{decode_supported, stamp};
 
 /// The metadata that one node has stored.
 #[derive(Clone, Debug, Default)]
