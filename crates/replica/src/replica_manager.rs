@@ -5,55 +5,27 @@
 //!
 //! | job | modules |
 //! |---|---|
-//! | shared state | `local_broker`, `dynamic_config`, `hosted_partitions`, `log_dirs` |
-//! | start and stop | `loading`, `jobs`, `tasks`, `succession`, `shutdown` |
-//! | applying images | `apply`, with `roles`, `log_opener` and `log_remover` |
-//! | periodic work | `maintenance`, `repair`, `checkpoints`, `cleaner`, `scrub` |
-//! | log directories | `log_dir_failure`, `log_dir_status`, `moves`, `load_reporter` |
-//! | cut links and slow disks | `link_monitor`, `disk_monitor`, `flush_timer`, `handover` |
-//! | unexplained data | `unclaimed`, `topic_recorder`, `set_aside` |
-//! | other nodes | `peer_requests`, `leader_positions`, `log_ends`, `isolation`, `promises`, `clock_monitor` |
+//! | shared state | `local_broker`, `dynamic_config`, `hosted_partitions` |
+//! | start and stop | `startup`, `shutdown` |
+//! | applying images | `images` |
+//! | periodic work | `jobs` |
+//! | log directories | `disks` |
+//! | elections, cut links and handovers | `leadership` |
+//! | requests between brokers | `peer_requests`, `leader_positions` |
 //!
 //! One task applies the images, in order. No other task creates a partition, deletes it or changes its role.
 
-mod absent;
-mod apply;
-mod checkpoints;
-mod cleaner;
-mod clock_monitor;
-mod disk_monitor;
+mod disks;
 mod dynamic_config;
-mod flush_timer;
-mod handover;
 mod hosted_partitions;
-mod image_diff;
-mod isolation;
+mod images;
 mod jobs;
 mod leader_positions;
-mod link_monitor;
-mod load_reporter;
-mod loading;
+mod leadership;
 mod local_broker;
-mod log_dir_failure;
-mod log_dir_status;
-mod log_dirs;
-mod log_ends;
-mod log_opener;
-mod log_remover;
-mod maintenance;
-mod moves;
 mod peer_requests;
-mod progress;
-mod promises;
-mod repair;
-mod roles;
-mod scrub;
-mod set_aside;
 mod shutdown;
-mod succession;
-mod tasks;
-mod topic_recorder;
-mod unclaimed;
+mod startup;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -76,38 +48,39 @@ use vltava_peer::replica::{FollowerFrames, Hello, LeaderFrame, ReplicaHandler};
 use vltava_storage::{LogManager, StorageError};
 use vltava_types::{BrokerEpoch, BrokerId, DirectoryId, ErrorCode, MetadataOffset, Offset, TopicPartition};
 
-use apply::ImageApplier;
-use checkpoints::Checkpointer;
-pub use cleaner::CleanerStatus;
-use cleaner::LogCleaner;
-use disk_monitor::DiskMonitor;
+use disks::disk_monitor::DiskMonitor;
+use disks::log_dir_failure::LogDirFailureHandler;
+pub use disks::log_dir_status::LogDirStatus;
+use disks::log_dirs::LogDirs;
+pub use disks::moves::FutureReplica;
+use disks::moves::LogMover;
+use disks::set_aside::SetAsideSweeper;
+pub use disks::set_aside::SetAsideUsage;
 use dynamic_config::DynamicConfig;
-use handover::Handovers;
 use hosted_partitions::HostedPartitions;
 pub use hosted_partitions::OfflineCause;
-use isolation::IsolationDetector;
+use images::apply::ImageApplier;
+use images::log_opener::LogOpener;
+use images::log_remover::LogRemover;
+use images::roles::RoleAssigner;
 use jobs::Jobs;
-use link_monitor::LinkMonitor;
-use load_reporter::LoadReporter;
+use jobs::checkpoints::Checkpointer;
+pub use jobs::cleaner::CleanerStatus;
+use jobs::cleaner::LogCleaner;
+use jobs::load_reporter::LoadReporter;
+use jobs::maintenance::Maintenance;
+use jobs::progress::JobProgress;
+use jobs::repair::Repairer;
+use jobs::scrub::Scrubber;
+use jobs::tasks::Tasks;
+use leadership::handover::Handovers;
+use leadership::isolation::IsolationDetector;
+use leadership::link_monitor::LinkMonitor;
+use leadership::log_ends::LogEndReporter;
 use local_broker::LocalBroker;
-use log_dir_failure::LogDirFailureHandler;
-pub use log_dir_status::LogDirStatus;
-use log_dirs::LogDirs;
-use log_ends::LogEndReporter;
-use log_opener::LogOpener;
-use log_remover::LogRemover;
-use maintenance::Maintenance;
-pub use moves::FutureReplica;
-use moves::LogMover;
 use peer_requests::PeerRequests;
-use progress::JobProgress;
-use repair::Repairer;
-use roles::RoleAssigner;
-use scrub::Scrubber;
-use set_aside::SetAsideSweeper;
-pub use set_aside::SetAsideUsage;
 use shutdown::LogCloser;
-use tasks::Tasks;
+use startup::loading;
 
 use crate::cluster_clock::ClusterClock;
 use crate::controller::Controller;
@@ -359,7 +332,7 @@ impl ReplicaManager {
     /// Every configured log directory, for DescribeLogDirs.
     #[must_use]
     pub fn log_dirs(&self) -> Vec<LogDirStatus> {
-        log_dir_status::describe(&self.log_dirs, &self.partitions.all(), &self.mover)
+        disks::log_dir_status::describe(&self.log_dirs, &self.partitions.all(), &self.mover)
     }
 
     /// Starts to move a replica to the log directory at `path` while the replica keeps serving. If the replica is
@@ -536,7 +509,7 @@ impl ReplicaManager {
     /// the earlier records, or after `limit`.
     pub async fn wait_for_followers(&self, limit: Duration) {
         self.context.is_stopping.store(true, Ordering::Release);
-        let successors = succession::wait_for_followers(&self.partitions, limit).await;
+        let successors = leadership::succession::wait_for_followers(&self.partitions, limit).await;
         *self.context.successors.lock() = successors;
     }
 
@@ -572,7 +545,7 @@ impl PromiseHandler for ReplicaManager {
         if !self.broker.is_registered_in(&self.broker.committed_image()) {
             return Err(CallError::Refused("this broker is not registered yet".to_owned()));
         }
-        Ok(promises::give(&self.broker, &self.context, request))
+        Ok(leadership::promises::give(&self.broker, &self.context, request))
     }
 }
 

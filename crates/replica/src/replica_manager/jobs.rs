@@ -1,5 +1,15 @@
 //! The long-running jobs of a broker, and their schedule.
 
+pub(super) mod checkpoints;
+pub(super) mod cleaner;
+pub(super) mod clock_monitor;
+pub(super) mod load_reporter;
+pub(super) mod maintenance;
+pub(super) mod progress;
+pub(super) mod repair;
+pub(super) mod scrub;
+pub(super) mod tasks;
+
 use std::future::{Ready, ready};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -8,25 +18,25 @@ use futures::FutureExt;
 use vltava_host::schedule::Scheduler;
 use vltava_host::task::{JoinHandle, blocking, critical, spawn};
 
-use super::apply::ImageApplier;
-use super::checkpoints::Checkpointer;
-use super::cleaner::LogCleaner;
-use super::clock_monitor::ClockMonitor;
-use super::disk_monitor::DiskMonitor;
+use super::disks::disk_monitor::DiskMonitor;
+use super::disks::log_dir_failure::LogDirFailureHandler;
+use super::disks::log_dirs::{FREE_SPACE_INTERVAL, LogDirs};
+use super::disks::set_aside::SetAsideSweeper;
 use super::hosted_partitions::HostedPartitions;
-use super::isolation::IsolationDetector;
-use super::link_monitor::LinkMonitor;
+use super::images::apply::ImageApplier;
+use super::leadership::isolation::IsolationDetector;
+use super::leadership::link_monitor::LinkMonitor;
+use super::leadership::promises;
 use super::local_broker::LocalBroker;
-use super::log_dir_failure::LogDirFailureHandler;
-use super::log_dirs::{FREE_SPACE_INTERVAL, LogDirs};
-use super::maintenance::Maintenance;
-use super::promises;
-use super::scrub::Scrubber;
-use super::set_aside::SetAsideSweeper;
-use super::tasks::{every, every_after};
-use super::topic_recorder::TopicRecorder;
+use super::startup::topic_recorder::TopicRecorder;
 use crate::isr;
 use crate::partition::PartitionContext;
+use checkpoints::Checkpointer;
+use cleaner::LogCleaner;
+use clock_monitor::ClockMonitor;
+use maintenance::Maintenance;
+use scrub::Scrubber;
+use tasks::{every, every_after};
 
 /// Bounds of the interval between two ticks of the active partitions.
 const MIN_TICK: Duration = Duration::from_millis(50);

@@ -14,13 +14,13 @@ use vltava_host::task;
 use vltava_storage::{Log, PartitionName, RecoveryCheckpoint};
 use vltava_types::{BrokerEpoch, DirectoryId};
 
-use super::checkpoints::{Checkpointer, DiskOffsets};
+use super::disks::log_dirs::{LogDirs, report_to_disk};
 use super::hosted_partitions::HostedPartitions;
+use super::images::log_opener::LogOpener;
+use super::images::log_remover::{LogRemover, UnwantedLog};
+use super::jobs::checkpoints::{Checkpointer, DiskOffsets};
 use super::local_broker::LocalBroker;
-use super::log_dirs::{LogDirs, report_to_disk};
-use super::log_opener::LogOpener;
-use super::log_remover::{LogRemover, UnwantedLog};
-use super::unclaimed::Disposal;
+use super::startup::unclaimed::Disposal;
 use crate::partition::{Partition, ReplicaOffline};
 
 /// How many logs are closed concurrently.

@@ -35,7 +35,7 @@ use vltava_types::{
 use crate::controller::{Controller, ControllerUnavailable, QuorumStatus, Voters};
 use crate::partition::{Acks, AppendError, AppendOptions, Appended, Isolation, Partition, ReadRequest};
 use crate::replica_manager::ReplicaManager;
-use crate::replica_manager::repair::Repairer;
+use crate::replica_manager::jobs::repair::Repairer;
 use vltava_config::BrokerConfig;
 
 /// The timeout for anything that should happen at once.

@@ -1,0 +1,69 @@
+//! The [`FlushTimes`] of one log directory, with their clock, and the probe that measures an idle disk.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::time::{Duration, Instant};
+use vltava_host::{fs, task};
+use vltava_replication::FlushTimes;
+
+use crate::replica_manager::jobs::tasks::Tasks;
+
+const LOG_TARGET: &str = "vltava_replica::replica_manager::flush_timer";
+
+const PROBE_FILE: &str = "vltava-flush-probe";
+
+pub(crate) struct FlushTimer {
+    started: Instant,
+    times: Mutex<FlushTimes>,
+    probing_since: Mutex<Option<Instant>>,
+}
+
+impl FlushTimer {
+    pub fn start() -> Self {
+        Self { started: Instant::now(), times: Mutex::default(), probing_since: Mutex::default() }
+    }
+
+    pub fn on_flushed(&self, duration: Duration) {
+        self.times.lock().on_flushed(duration, self.now_ms());
+    }
+
+    /// Times the sync of a small file if the directory is idle. One probe runs at a time.
+    pub fn probe_if_due(self: &Arc<Self>, directory: &Path, tasks: &Tasks) {
+        let mut probing_since = self.probing_since.lock();
+        if probing_since.is_some() || !self.times().is_probe_due(self.now_ms()) {
+            return;
+        }
+        let (timer, path, began) = (Arc::clone(self), directory.join(PROBE_FILE), Instant::now());
+        *probing_since = Some(began);
+        tasks.spawn(async move {
+            match task::blocking(move || probe(&path)).await {
+                Ok(()) => timer.on_flushed(began.elapsed()),
+                Err(error) => tracing::debug!(target: LOG_TARGET, %error, "could not probe a slow log directory"),
+            }
+            *timer.probing_since.lock() = None;
+        });
+    }
+
+    /// The age of the probe in progress, or zero.
+    pub fn probing_for(&self) -> Duration {
+        self.probing_since.lock().map_or(Duration::ZERO, |began| began.elapsed())
+    }
+
+    pub fn times(&self) -> FlushTimes {
+        *self.times.lock()
+    }
+
+    pub fn now_ms(&self) -> i64 {
+        i64::try_from(self.started.elapsed().as_millis()).unwrap_or(i64::MAX)
+    }
+}
+
+fn probe(path: &Path) -> io::Result<()> {
+    let file = fs::OpenOptions::new().write(true).create(true).truncate(true).open(path)?;
+    fs::FileExt::write_all_at(&file, &[0], 0)?;
+    file.sync_data()?;
+    fs::remove_if_present(path)
+}

@@ -1,0 +1,127 @@
+//! Periodic work on the partitions: timer ticks, retention, and stepping down when a disk hangs.
+
+use std::sync::Arc;
+
+use tokio::sync::watch;
+use vltava_host::{clock, task};
+use vltava_metadata::ClusterImage;
+use vltava_replication::Durability;
+
+use super::progress::JobProgress;
+use super::repair::Repairer;
+use crate::partition::PartitionContext;
+use crate::replica_manager::disks::log_dirs::LogDirs;
+use crate::replica_manager::dynamic_config::DynamicConfig;
+use crate::replica_manager::hosted_partitions::HostedPartitions;
+use crate::replica_manager::local_broker::LocalBroker;
+
+const LOG_TARGET: &str = "vltava_replica::replica_manager::maintenance";
+
+pub(crate) struct Maintenance {
+    broker: Arc<LocalBroker>,
+    config: DynamicConfig,
+    context: Arc<PartitionContext>,
+    log_dirs: Arc<LogDirs>,
+    partitions: Arc<HostedPartitions>,
+    progress: Arc<JobProgress>,
+    repairer: Repairer,
+    assigned: watch::Receiver<Arc<ClusterImage>>,
+}
+
+impl Maintenance {
+    #[expect(clippy::too_many_arguments, reason = "a job names each part that it uses")]
+    pub fn new(
+        broker: &Arc<LocalBroker>,
+        config: &DynamicConfig,
+        context: &Arc<PartitionContext>,
+        log_dirs: &Arc<LogDirs>,
+        partitions: &Arc<HostedPartitions>,
+        progress: &Arc<JobProgress>,
+        repairer: Repairer,
+        assigned: &watch::Receiver<Arc<ClusterImage>>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            broker: Arc::clone(broker),
+            config: config.clone(),
+            context: Arc::clone(context),
+            log_dirs: Arc::clone(log_dirs),
+            partitions: Arc::clone(partitions),
+            progress: Arc::clone(progress),
+            repairer,
+            assigned: assigned.clone(),
+        })
+    }
+
+    /// Checks the active partitions for followers that lag or have caught up, for flushes that are due, and for corrupt
+    /// logs. Idle partitions are skipped.
+    pub fn tick(&self) {
+        let image = self.assigned.borrow().clone();
+        for partition in self.context.take_scheduled() {
+            partition.on_tick();
+            self.repairer.recheck_last_copy(&image, &partition);
+            if !partition.is_online() {
+                self.repairer.repair(&image, &partition);
+            }
+        }
+    }
+
+    /// Deletes the segments and the producers that have expired. Blocks on the disk. Returns whether nothing has failed.
+    pub fn apply_retention(&self) -> bool {
+        let (expiration_ms, now) =
+            (self.config.number("producer.id.expiration.ms"), self.context.clock.deletion_time());
+        if self.config.is_cleanup_paused(now) {
+            return true;
+        }
+        let mut has_succeeded = !self.context.clock.is_unchecked();
+        for partition in self.partitions.all() {
+            let mark = partition.age_producers(self.progress.get(partition.id()).idle_mark, now, expiration_ms);
+            self.progress.update(partition.id(), |entry| entry.idle_mark = mark);
+            if let Err(error) = partition.clean_up(now, expiration_ms) {
+                tracing::error!(
+                    name: "every-5-minutes",
+                    target: LOG_TARGET,
+                    partition = %partition.name(), %error, is_disk_full = error.is_full(),
+                    "retention failed"
+                );
+                has_succeeded = false;
+            }
+        }
+        self.progress.retain(|id| self.partitions.get(id).is_some());
+        self.progress.save();
+        has_succeeded
+    }
+
+    /// Removes the files of deleted logs after their delay. Returns whether nothing has failed.
+    pub async fn remove_deleted_logs(self: Arc<Self>) -> bool {
+        if !self.log_dirs.healthy_disks().any(|disk| disk.log_dir.has_deleted()) {
+            return true;
+        }
+        // The broker's setting applies, because a deleted topic no longer has its own.
+        let delay_ms = self.config.number("log.segment.delete.delay.ms");
+        task::blocking(move || self.log_dirs.on_each_disk(|disk| disk.log_dir.remove_deleted(clock::now(), delay_ms)))
+            .await
+    }
+
+    /// Gives up the leaderships on disks that hang, since a leader in `flush` mode commits nothing while its disk
+    /// hangs.
+    ///
+    /// A leader steps down only if the other in-sync replicas are enough to continue. Below `min.insync.replicas` they
+    /// could not commit either, and the controller would no longer count this replica as complete.
+    pub fn step_down_on_hung_disks(&self) {
+        // Without a session other brokers take over anyway, and this broker's view of the ISR may be stale.
+        if !self.context.is_serving() || !self.log_dirs.disks().iter().any(|disk| disk.hangs()) {
+            return;
+        }
+        let image = self.assigned.borrow().clone();
+        for (id, state) in image.partitions_led_by(self.broker.id()) {
+            let Some(partition) = self.partitions.get(id).filter(|partition| partition.disk().hangs()) else {
+                continue;
+            };
+            let config = self.broker.partition_config(&image, id.topic_id).replication;
+            let required = config.min_in_sync_replicas.min(state.filled_replicas());
+            if config.durability == Durability::Flush && state.isr.len() > required {
+                partition.step_down(state.leader_epoch);
+            }
+        }
+    }
+}
