@@ -48,7 +48,6 @@ use vltava_peer::pacer::Pacer;
 use vltava_replica::memory::MemoryBudget;
 use vltava_types::{BrokerId, ErrorCode};
 
-use crate::api::memory::RequestMemory;
 use crate::config::BrokerConfig;
 use crate::controller::Controller;
 use crate::fetch::sessions::FetchSessions;
@@ -66,6 +65,7 @@ use crate::quotas::Quotas;
 use crate::replica_manager::ReplicaManager;
 use crate::topic_creation::TopicCreation;
 use crate::transactions::TransactionCoordinators;
+use api::request::memory::RequestMemory;
 
 /// The longest that a response waits for this broker to apply a committed change. On a slow disk, creating a thousand
 /// logs outlasts the client's timeout. The client would then retry and get TOPIC_ALREADY_EXISTS.

@@ -7,8 +7,8 @@ use vltava_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse}
 use vltava_types::{ErrorCode, ProducerIdAndEpoch};
 
 use crate::api::RequestContext;
-use crate::api::access::Access;
 use crate::api::find_coordinator::image_with_topic;
+use crate::api::request::access::Access;
 use crate::topic_creation::CONSUMER_OFFSETS_TOPIC;
 use crate::transactions::{check_enabled, downgrade_fenced};
 

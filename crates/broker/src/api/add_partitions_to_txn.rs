@@ -13,7 +13,7 @@ use vltava_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnRes
 use vltava_types::{ErrorCode, PartitionIndex, ProducerIdAndEpoch};
 
 use crate::api::RequestContext;
-use crate::api::access::{Access, AccessContext};
+use crate::api::request::access::{Access, AccessContext};
 use crate::topic_creation::is_internal;
 use crate::transactions::{check_enabled, downgrade_fenced};
 

@@ -7,10 +7,10 @@ use vltava_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 use vltava_types::ErrorCode;
 
 use crate::api::RequestContext;
-use crate::api::access::Access;
-use crate::api::audit::changes;
-use crate::api::refused::{ControllerTimeout, denied, error_fields, refuse};
-use crate::api::voter_changes::{change_voter, read_voter};
+use crate::api::request::access::Access;
+use crate::api::request::audit::changes;
+use crate::api::request::refused::{ControllerTimeout, denied, error_fields, refuse};
+use crate::api::request::voter_changes::{change_voter, read_voter};
 
 /// Keeps the forwarded request small.
 const MAX_LISTENERS: usize = 100;

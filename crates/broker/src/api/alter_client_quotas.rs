@@ -15,11 +15,11 @@ use vltava_protocol::messages::alter_client_quotas_request::{EntryData, OpData};
 use vltava_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse, alter_client_quotas_response};
 use vltava_types::ErrorCode;
 
-use crate::api::access::{Access, AccessContext};
-use crate::api::audit::Change;
 use crate::api::describe_client_quotas::IP;
-use crate::api::refused::{error_fields, refuse};
-use crate::api::security_changes::{decide, merge};
+use crate::api::request::access::{Access, AccessContext};
+use crate::api::request::audit::Change;
+use crate::api::request::refused::{error_fields, refuse};
+use crate::api::request::security_changes::{decide, merge};
 
 /// An entity as the request names it: a name, or `None` for the default, by entity type.
 type Parts<'a> = BTreeMap<&'a str, Option<&'a str>>;

@@ -7,10 +7,10 @@ use vltava_protocol::messages::alter_configs_response::AlterConfigsResourceRespo
 use vltava_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 use vltava_types::ErrorCode;
 
-use crate::api::access::{Access, AccessContext};
-use crate::api::audit::changes;
-use crate::api::config_resources::{ALTER_PERMISSIONS, Alteration, alter, check_distinct};
-use crate::api::refused::{error_fields, refuse};
+use crate::api::configs::config_resources::{ALTER_PERMISSIONS, Alteration, alter, check_distinct};
+use crate::api::request::access::{Access, AccessContext};
+use crate::api::request::audit::changes;
+use crate::api::request::refused::{error_fields, refuse};
 
 pub const ACCESS: Access<AlterConfigsRequest> = Access::per_resource(ALTER_PERMISSIONS).audited(changes::alter_configs);
 

@@ -12,9 +12,9 @@ use vltava_protocol::messages::{AlterPartitionReassignmentsRequest, AlterPartiti
 use vltava_types::{BrokerId, ErrorCode, PartitionIndex, TopicPartition};
 
 use crate::api::RequestContext;
-use crate::api::access::Access;
-use crate::api::audit::changes;
-use crate::api::refused::{ControllerTimeout, denied, error_fields, mismatched, refuse, unanswered};
+use crate::api::request::access::Access;
+use crate::api::request::audit::changes;
+use crate::api::request::refused::{ControllerTimeout, denied, error_fields, mismatched, refuse, unanswered};
 
 pub const ACCESS: Access<AlterPartitionReassignmentsRequest> =
     Access::cluster(Operation::Alter, deny).audited(changes::alter_partition_reassignments);

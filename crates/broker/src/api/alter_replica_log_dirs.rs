@@ -11,9 +11,9 @@ use vltava_protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsR
 use vltava_types::{ErrorCode, PartitionIndex, TopicPartition};
 
 use crate::api::RequestContext;
-use crate::api::access::Access;
-use crate::api::audit::changes;
-use crate::api::routing::by_topic;
+use crate::api::request::access::Access;
+use crate::api::request::audit::changes;
+use crate::api::request::routing::by_topic;
 
 pub const ACCESS: Access<AlterReplicaLogDirsRequest> =
     Access::cluster(Operation::Alter, deny).audited(changes::alter_replica_log_dirs);

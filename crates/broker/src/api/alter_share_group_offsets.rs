@@ -10,10 +10,10 @@ use vltava_protocol::messages::alter_share_group_offsets_response::{
 use vltava_protocol::messages::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, WireId as _};
 use vltava_types::{Offset, PartitionIndex, TopicId, TopicPartition};
 
-use super::access::{Access, AccessContext};
-use super::audit::changes;
-use super::refused::{error_fields, refuse};
-use super::share_requests::{Outcome, check_group, readable_topic, unknown_partition};
+use super::request::access::{Access, AccessContext};
+use super::request::audit::changes;
+use super::request::refused::{error_fields, refuse};
+use super::request::share_requests::{Outcome, check_group, readable_topic, unknown_partition};
 
 pub const ACCESS: Access<AlterShareGroupOffsetsRequest> = Access::checked(
     |context, request: &AlterShareGroupOffsetsRequest| {

@@ -14,10 +14,10 @@ use vltava_protocol::messages::alter_user_scram_credentials_response::AlterUserS
 use vltava_protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
 use vltava_security::sasl;
 
-use crate::api::access::{Access, AccessContext};
-use crate::api::audit::Change;
-use crate::api::refused::{error_fields, refuse};
-use crate::api::security_changes::decide;
+use crate::api::request::access::{Access, AccessContext};
+use crate::api::request::audit::Change;
+use crate::api::request::refused::{error_fields, refuse};
+use crate::api::request::security_changes::decide;
 
 pub const ACCESS: Access<AlterUserScramCredentialsRequest> =
     Access::cluster(Operation::Alter, |_, request, code| fail(&request, refuse(code, ""))).audited(changes);

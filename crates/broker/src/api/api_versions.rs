@@ -10,7 +10,7 @@ use vltava_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use vltava_protocol::versions::ApiKey;
 use vltava_types::{BrokerId, ErrorCode};
 
-use crate::api::access::Access;
+use crate::api::request::access::Access;
 use crate::api::{RequestContext, is_served};
 use crate::schemas;
 

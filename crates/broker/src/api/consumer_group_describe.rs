@@ -6,8 +6,8 @@ use vltava_protocol::messages::consumer_group_describe_response::DescribedGroup;
 use vltava_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
 use vltava_types::ErrorCode;
 
-use super::repeats::Repeats;
-use crate::api::access::{Access, AccessContext};
+use super::request::repeats::Repeats;
+use crate::api::request::access::{Access, AccessContext};
 use crate::groups::settings::check_consumer_protocol;
 
 pub const ACCESS: Access<ConsumerGroupDescribeRequest> =

@@ -7,7 +7,7 @@ use vltava_types::ErrorCode;
 
 use super::heartbeat::unless_replaced;
 use super::join_group::caller;
-use crate::api::access::{Access, AccessContext};
+use crate::api::request::access::{Access, AccessContext};
 use crate::groups::settings::check_consumer_protocol;
 
 /// Named topics must all be describable. A pattern matches only topics that are.

@@ -9,11 +9,11 @@ use vltava_protocol::messages::create_acls_response::AclCreationResult;
 use vltava_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
 use vltava_types::ErrorCode;
 
-use crate::api::access::{Access, AccessContext};
-use crate::api::audit::Change;
 use crate::api::describe_acls::check_authorizer;
-use crate::api::refused::{error_fields, refuse};
-use crate::api::security_changes::{decide, merge};
+use crate::api::request::access::{Access, AccessContext};
+use crate::api::request::audit::Change;
+use crate::api::request::refused::{error_fields, refuse};
+use crate::api::request::security_changes::{decide, merge};
 
 pub const ACCESS: Access<CreateAclsRequest> =
     Access::cluster(Operation::Alter, |_, request, code| fail(&request, refuse(code, ""))).audited(changes);

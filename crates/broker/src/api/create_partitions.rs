@@ -14,11 +14,11 @@ use vltava_protocol::messages::{CreatePartitionsRequest, CreatePartitionsRespons
 use vltava_types::{BrokerId, ErrorCode};
 
 use crate::api::RequestContext;
-use crate::api::access::{Access, AccessContext};
-use crate::api::audit::changes;
-use crate::api::mutation_quota;
-use crate::api::refused::{ControllerTimeout, denied, error_fields, mismatched, refuse, unanswered};
-use crate::api::repeats::duplicates;
+use crate::api::request::access::{Access, AccessContext};
+use crate::api::request::audit::changes;
+use crate::api::request::mutation_quota;
+use crate::api::request::refused::{ControllerTimeout, denied, error_fields, mismatched, refuse, unanswered};
+use crate::api::request::repeats::duplicates;
 use crate::schemas::protection;
 
 pub const ACCESS: Access<CreatePartitionsRequest> =

@@ -14,12 +14,12 @@ use vltava_protocol::messages::create_topics_response::{CreatableTopicConfigs, C
 use vltava_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, WireId as _};
 use vltava_types::{BrokerId, ErrorCode, PartitionIndex, TopicId};
 
-use crate::api::access::{Access, AccessContext};
-use crate::api::audit::changes;
-use crate::api::config_resources::configs;
-use crate::api::mutation_quota;
-use crate::api::refused::{ControllerTimeout, error_fields, mismatched, refuse, unanswered};
-use crate::api::repeats::duplicates;
+use crate::api::configs::config_resources::configs;
+use crate::api::request::access::{Access, AccessContext};
+use crate::api::request::audit::changes;
+use crate::api::request::mutation_quota;
+use crate::api::request::refused::{ControllerTimeout, error_fields, mismatched, refuse, unanswered};
+use crate::api::request::repeats::duplicates;
 use crate::schemas::{self, protection};
 use crate::topic_creation::{CLUSTER_METADATA_TOPIC, SCHEMAS_TOPIC};
 

@@ -5,7 +5,7 @@
 use vltava_security::Principal;
 use vltava_types::ErrorCode;
 
-use crate::api::access::AccessContext;
+use crate::api::request::access::AccessContext;
 use crate::config::SecurityProtocol;
 
 /// The timestamps of a response that the broker refuses. Kafka's controller, which reports that tokens are disabled,
@@ -19,7 +19,7 @@ pub mod create {
     use vltava_types::ErrorCode;
 
     use super::{is_authenticated, timestamp};
-    use crate::api::access::{Access, AccessContext};
+    use crate::api::request::access::{Access, AccessContext};
 
     const USER: &str = "User";
 
@@ -67,7 +67,7 @@ pub mod renew {
     use vltava_protocol::messages::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
 
     use super::{refusal, timestamp};
-    use crate::api::access::{Access, AccessContext};
+    use crate::api::request::access::{Access, AccessContext};
 
     pub const ACCESS: Access<RenewDelegationTokenRequest> = Access::everyone();
 
@@ -82,7 +82,7 @@ pub mod expire {
     use vltava_protocol::messages::{ExpireDelegationTokenRequest, ExpireDelegationTokenResponse};
 
     use super::{refusal, timestamp};
-    use crate::api::access::{Access, AccessContext};
+    use crate::api::request::access::{Access, AccessContext};
 
     pub const ACCESS: Access<ExpireDelegationTokenRequest> = Access::everyone();
 
@@ -97,7 +97,7 @@ pub mod describe {
     use vltava_protocol::messages::{DescribeDelegationTokenRequest, DescribeDelegationTokenResponse};
 
     use super::refusal;
-    use crate::api::access::{Access, AccessContext};
+    use crate::api::request::access::{Access, AccessContext};
 
     pub const ACCESS: Access<DescribeDelegationTokenRequest> = Access::everyone();
 

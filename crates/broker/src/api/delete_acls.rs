@@ -9,11 +9,11 @@ use vltava_protocol::messages::delete_acls_response::{DeleteAclsFilterResult, De
 use vltava_protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
 use vltava_types::ErrorCode;
 
-use crate::api::access::{Access, AccessContext};
-use crate::api::audit::Change;
 use crate::api::describe_acls::check_authorizer;
-use crate::api::refused::{error_fields, refuse};
-use crate::api::security_changes::{decide, merge};
+use crate::api::request::access::{Access, AccessContext};
+use crate::api::request::audit::Change;
+use crate::api::request::refused::{error_fields, refuse};
+use crate::api::request::security_changes::{decide, merge};
 
 type Deleted = Result<Vec<AclBinding>, ControllerError>;
 

@@ -6,8 +6,8 @@ use vltava_protocol::messages::delete_groups_response::DeletableGroupResult;
 use vltava_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 use vltava_types::ErrorCode;
 
-use super::access::{Access, AccessContext};
-use super::audit::changes;
+use super::request::access::{Access, AccessContext};
+use super::request::audit::changes;
 
 pub const ACCESS: Access<DeleteGroupsRequest> =
     Access::per_resource(&[(Operation::Delete, ResourceType::Group)]).audited(changes::delete_groups);

@@ -13,11 +13,11 @@ use vltava_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use vltava_types::{ErrorCode, Offset, PartitionIndex, TopicPartition};
 
 use crate::api::RequestContext;
-use crate::api::access::{Access, AccessContext};
-use crate::api::audit::changes;
-use crate::api::config_resources::configs;
-use crate::api::refused::{MIN_COMMIT_TIMEOUT, timeout};
-use crate::api::routing::by_topic;
+use crate::api::configs::config_resources::configs;
+use crate::api::request::access::{Access, AccessContext};
+use crate::api::request::audit::changes;
+use crate::api::request::refused::{MIN_COMMIT_TIMEOUT, timeout};
+use crate::api::request::routing::by_topic;
 use crate::partition::Partition;
 use crate::topic_creation::is_internal;
 

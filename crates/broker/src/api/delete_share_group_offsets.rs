@@ -6,10 +6,10 @@ use vltava_protocol::messages::delete_share_group_offsets_response::DeleteShareG
 use vltava_protocol::messages::{DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, WireId as _};
 use vltava_types::{ErrorCode, TopicId};
 
-use super::access::{Access, AccessContext};
-use super::audit::changes;
-use super::refused::{error_fields, refuse};
-use super::share_requests::{Outcome, check_group, readable_topic};
+use super::request::access::{Access, AccessContext};
+use super::request::audit::changes;
+use super::request::refused::{error_fields, refuse};
+use super::request::share_requests::{Outcome, check_group, readable_topic};
 
 pub const ACCESS: Access<DeleteShareGroupOffsetsRequest> = Access::checked(
     |context, request: &DeleteShareGroupOffsetsRequest| {

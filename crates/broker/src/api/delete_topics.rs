@@ -16,10 +16,10 @@ use vltava_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, WireI
 use vltava_types::{ErrorCode, TopicId};
 
 use crate::api::RequestContext;
-use crate::api::access::{Access, AccessContext};
-use crate::api::audit::changes;
-use crate::api::mutation_quota;
-use crate::api::refused::{ControllerTimeout, denied, error_fields, mismatched, refuse, unanswered};
+use crate::api::request::access::{Access, AccessContext};
+use crate::api::request::audit::changes;
+use crate::api::request::mutation_quota;
+use crate::api::request::refused::{ControllerTimeout, denied, error_fields, mismatched, refuse, unanswered};
 use crate::schemas::protection;
 
 pub const ACCESS: Access<DeleteTopicsRequest> = Access::per_resource(&[

@@ -7,8 +7,8 @@ use vltava_protocol::messages::describe_acls_response::{AclDescription, Describe
 use vltava_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use vltava_types::ErrorCode;
 
-use crate::api::access::{Access, AccessContext};
-use crate::api::refused::{error_fields, refuse};
+use crate::api::request::access::{Access, AccessContext};
+use crate::api::request::refused::{error_fields, refuse};
 
 pub const ACCESS: Access<DescribeAclsRequest> =
     Access::cluster(Operation::Describe, |_, _, code| respond(Err(refuse(code, ""))));

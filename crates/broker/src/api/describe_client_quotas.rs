@@ -11,8 +11,8 @@ use vltava_protocol::messages::describe_client_quotas_response::{EntityData, Ent
 use vltava_protocol::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
 use vltava_types::ErrorCode;
 
-use crate::api::access::{Access, AccessContext};
-use crate::api::refused::{error_fields, refuse};
+use crate::api::request::access::{Access, AccessContext};
+use crate::api::request::refused::{error_fields, refuse};
 
 /// Kafka's entity type for connection quotas.
 pub const IP: &str = "ip";

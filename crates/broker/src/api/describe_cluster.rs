@@ -6,8 +6,8 @@ use vltava_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use vltava_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use vltava_types::ErrorCode;
 
-use crate::api::access::{Access, AccessContext};
 use crate::api::metadata::controller_id;
+use crate::api::request::access::{Access, AccessContext};
 
 /// Kafka's `EndpointType` (KIP-919).
 const BROKERS: i8 = 1;

@@ -16,10 +16,10 @@ use vltava_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse}
 use vltava_types::{ErrorCode, TopicId};
 
 use crate::api::RequestContext;
-use crate::api::access::{Access, AccessContext};
-use crate::api::config_resource_type::ResourceType;
-use crate::api::config_resources::{authorize_configs, broker_id, configs, topic_resource};
-use crate::api::refused::{error_fields, refuse};
+use crate::api::configs::config_resource_type::ResourceType;
+use crate::api::configs::config_resources::{authorize_configs, broker_id, configs, topic_resource};
+use crate::api::request::access::{Access, AccessContext};
+use crate::api::request::refused::{error_fields, refuse};
 use crate::loggers;
 
 /// Kafka's `ConfigSource`s of loggers and of client metrics subscriptions.

@@ -6,8 +6,8 @@ use vltava_protocol::messages::describe_groups_response::DescribedGroup;
 use vltava_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
 use vltava_types::ErrorCode;
 
-use super::access::{Access, AccessContext};
-use super::repeats::Repeats;
+use super::request::access::{Access, AccessContext};
+use super::request::repeats::Repeats;
 
 pub const ACCESS: Access<DescribeGroupsRequest> = Access::per_resource(&[(Operation::Describe, ResourceType::Group)]);
 

@@ -13,7 +13,7 @@ use vltava_protocol::set_aside::encode_last_copies;
 use vltava_types::ErrorCode;
 
 use crate::api::RequestContext;
-use crate::api::access::Access;
+use crate::api::request::access::Access;
 use crate::replica_manager::LogDirStatus;
 
 /// Topic and index of the partitions asked for; `None` asks for all.

@@ -8,8 +8,8 @@ use vltava_replication::ActiveProducer;
 use vltava_types::ErrorCode;
 
 use crate::api::RequestContext;
-use crate::api::access::{Access, AccessContext};
-use crate::api::routing::hosted_partition_by_name;
+use crate::api::request::access::{Access, AccessContext};
+use crate::api::request::routing::hosted_partition_by_name;
 use crate::topic_creation::is_valid_name;
 
 pub const ACCESS: Access<DescribeProducersRequest> = Access::per_resource(&[(Operation::Read, ResourceType::Topic)]);

@@ -14,7 +14,7 @@ use vltava_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse, W
 use vltava_types::{BrokerId, ErrorCode};
 
 use crate::api::RequestContext;
-use crate::api::access::Access;
+use crate::api::request::access::Access;
 use crate::controller::{Controller, QuorumStatus, ReplicaStatus};
 use crate::topic_creation::CLUSTER_METADATA_TOPIC;
 

@@ -14,10 +14,10 @@ use vltava_protocol::messages::{DescribeShareGroupOffsetsRequest, DescribeShareG
 use vltava_protocol::share::ShareDetails;
 use vltava_types::{TimestampMs, TopicId, TopicPartition};
 
-use super::access::{Access, AccessContext};
-use super::memory::ENTRY_BYTES;
-use super::refused::{denied, error_fields, refuse};
-use super::share_requests::{Outcome, by_topic_id, check_describable, partition_id};
+use super::request::access::{Access, AccessContext};
+use super::request::memory::ENTRY_BYTES;
+use super::request::refused::{denied, error_fields, refuse};
+use super::request::share_requests::{Outcome, by_topic_id, check_describable, partition_id};
 use crate::shares::progress;
 
 pub const ACCESS: Access<DescribeShareGroupOffsetsRequest> =

@@ -11,8 +11,8 @@ use vltava_protocol::messages::describe_topic_partitions_response::{
 use vltava_protocol::messages::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, WireId as _};
 use vltava_types::{BrokerId, ErrorCode, PartitionIndex};
 
-use crate::api::access::{Access, AccessContext};
 use crate::api::list_partition_reassignments::hide_new_replicas;
+use crate::api::request::access::{Access, AccessContext};
 use crate::topic_creation::{is_internal, is_valid_name};
 
 /// `max.request.partition.size.limit`.

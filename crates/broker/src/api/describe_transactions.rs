@@ -8,7 +8,7 @@ use vltava_protocol::make;
 use vltava_protocol::messages::describe_transactions_response::{TopicData, TransactionState};
 use vltava_protocol::messages::{DescribeTransactionsRequest, DescribeTransactionsResponse, StrBytes};
 
-use crate::api::access::{Access, AccessContext};
+use crate::api::request::access::{Access, AccessContext};
 
 pub const ACCESS: Access<DescribeTransactionsRequest> = Access::per_resource(&[
     (Operation::Describe, ResourceType::TransactionalId),

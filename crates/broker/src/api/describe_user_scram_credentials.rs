@@ -11,8 +11,8 @@ use vltava_protocol::messages::describe_user_scram_credentials_response::{
 use vltava_protocol::messages::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
 use vltava_types::ErrorCode;
 
-use crate::api::access::{Access, AccessContext};
-use crate::api::refused::{error_fields, refuse};
+use crate::api::request::access::{Access, AccessContext};
+use crate::api::request::refused::{error_fields, refuse};
 
 pub const ACCESS: Access<DescribeUserScramCredentialsRequest> =
     Access::cluster(Operation::Describe, |_, request, code| deny(&request, code));

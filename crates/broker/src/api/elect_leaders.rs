@@ -13,9 +13,9 @@ use vltava_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
 use vltava_types::{ErrorCode, PartitionIndex, TopicPartition};
 
 use crate::api::RequestContext;
-use crate::api::access::Access;
-use crate::api::audit::changes;
-use crate::api::refused::{ControllerTimeout, denied, error_fields, mismatched, refuse, unanswered};
+use crate::api::request::access::Access;
+use crate::api::request::audit::changes;
+use crate::api::request::refused::{ControllerTimeout, denied, error_fields, mismatched, refuse, unanswered};
 
 /// The controller gives up much sooner, but this broker may have skipped the images that showed the plan.
 const MAX_ELECTION_WAIT: Duration = Duration::from_secs(15);

@@ -6,7 +6,7 @@ use vltava_protocol::messages::{EndTxnRequest, EndTxnResponse};
 use vltava_types::{ErrorCode, ProducerIdAndEpoch};
 
 use crate::api::RequestContext;
-use crate::api::access::Access;
+use crate::api::request::access::Access;
 use crate::transactions::{check_enabled, downgrade_fenced};
 
 pub const ACCESS: Access<EndTxnRequest> = Access::checked(

@@ -23,10 +23,10 @@ use vltava_security::Principal;
 use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 
 use crate::Broker;
-use crate::api::access::{Access, AccessContext};
-use crate::api::config_resources::configs;
-use crate::api::memory::ENTRY_BYTES;
-use crate::api::routing::{LeaderHints, epoch_of_client, hosted_partition, isolation, node_endpoints};
+use crate::api::configs::config_resources::configs;
+use crate::api::request::access::{Access, AccessContext};
+use crate::api::request::memory::ENTRY_BYTES;
+use crate::api::request::routing::{LeaderHints, epoch_of_client, hosted_partition, isolation, node_endpoints};
 use crate::api::{Answer, Piece, Refusal, RequestContext};
 use crate::config::ReplicaSelector;
 use crate::fetch::read_replica::{Candidate, preferred_follower};

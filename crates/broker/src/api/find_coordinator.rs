@@ -13,8 +13,8 @@ use vltava_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse}
 use vltava_types::{BrokerId, ErrorCode};
 
 use super::RequestContext;
-use super::routing::{image_after_failover, presumed_fenced};
-use crate::api::access::{Access, AccessContext};
+use super::request::routing::{image_after_failover, presumed_fenced};
+use crate::api::request::access::{Access, AccessContext};
 use crate::topic_creation::{CONSUMER_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use crate::transactions::{DISABLED_MESSAGE, check_enabled};
 

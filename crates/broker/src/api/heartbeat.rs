@@ -7,8 +7,8 @@ use vltava_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 use vltava_types::ErrorCode;
 
 use super::RequestContext;
-use super::access::Access;
-use super::routing::{hosted_partition_by_name, presumed_fenced};
+use super::request::access::Access;
+use super::request::routing::{hosted_partition_by_name, presumed_fenced};
 
 pub const ACCESS: Access<HeartbeatRequest> = Access::checked(
     |context, request| context.authorize(Operation::Read, Resource::group(&request.group_id)),

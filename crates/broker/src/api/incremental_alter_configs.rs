@@ -13,11 +13,11 @@ use vltava_protocol::messages::incremental_alter_configs_response::AlterConfigsR
 use vltava_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 use vltava_types::ErrorCode;
 
-use crate::api::access::{Access, AccessContext};
-use crate::api::audit::changes;
-use crate::api::config_resources::{ALTER_PERMISSIONS, Alteration, alter, check_distinct};
-use crate::api::refused::{error_fields, refuse};
-use crate::api::{balancer, mirrors, redrive_checks, reports, tiered_storage};
+use crate::api::configs::config_resources::{ALTER_PERMISSIONS, Alteration, alter, check_distinct};
+use crate::api::extensions::{balancer, mirrors, redrive_checks, reports, tiered_storage};
+use crate::api::request::access::{Access, AccessContext};
+use crate::api::request::audit::changes;
+use crate::api::request::refused::{error_fields, refuse};
 
 /// Kafka's `AlterConfigOp.OpType`.
 const DELETE: i8 = 1;

@@ -6,7 +6,7 @@ use vltava_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 use vltava_types::{ErrorCode, ProducerEpoch, ProducerIdAndEpoch};
 
 use crate::api::RequestContext;
-use crate::api::access::{Access, AccessContext};
+use crate::api::request::access::{Access, AccessContext};
 use crate::transactions::{check_enabled, downgrade_fenced};
 
 pub const ACCESS: Access<InitProducerIdRequest> = Access::checked(authorize, |_, _, error| {

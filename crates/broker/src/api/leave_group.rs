@@ -7,7 +7,7 @@ use vltava_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 use vltava_types::ErrorCode;
 
 use super::RequestContext;
-use super::access::Access;
+use super::request::access::Access;
 
 pub const ACCESS: Access<LeaveGroupRequest> = Access::checked(
     |context, request| context.authorize(Operation::Read, Resource::group(&request.group_id)),

@@ -11,8 +11,8 @@ use vltava_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesR
 use vltava_types::ErrorCode;
 
 use crate::api::RequestContext;
-use crate::api::access::Access;
-use crate::api::config_resource_type::ResourceType;
+use crate::api::configs::config_resource_type::ResourceType;
+use crate::api::request::access::Access;
 
 pub const ACCESS: Access<ListConfigResourcesRequest> = Access::cluster(Operation::DescribeConfigs, |_, _, error| {
     make!(ListConfigResourcesResponse { error_code: error.code() })

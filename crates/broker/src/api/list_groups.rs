@@ -4,7 +4,7 @@ use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_protocol::make;
 use vltava_protocol::messages::{ListGroupsRequest, ListGroupsResponse, StrBytes};
 
-use super::access::{Access, AccessContext};
+use super::request::access::{Access, AccessContext};
 use crate::topic_creation::CONSUMER_OFFSETS_TOPIC;
 
 /// Describe on the cluster shows every group.

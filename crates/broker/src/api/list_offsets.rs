@@ -13,10 +13,11 @@ use vltava_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use vltava_storage::TimestampedOffset;
 use vltava_types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
 
-use crate::api::access::{Access, AccessContext};
-use crate::api::config_resources::configs;
-use crate::api::routing::{by_topic, hosted_partition_by_name, isolation, strict_epoch_of_client};
-use crate::api::{RequestContext, catch_up};
+use crate::api::RequestContext;
+use crate::api::configs::config_resources::configs;
+use crate::api::request::access::{Access, AccessContext};
+use crate::api::request::catch_up;
+use crate::api::request::routing::{by_topic, hosted_partition_by_name, isolation, strict_epoch_of_client};
 use crate::partition::Isolation;
 
 /// Special timestamps, each with the first version that supports it.

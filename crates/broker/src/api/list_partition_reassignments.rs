@@ -14,8 +14,8 @@ use vltava_protocol::messages::{ListPartitionReassignmentsRequest, ListPartition
 use vltava_types::{BrokerId, ErrorCode, PartitionIndex, TopicPartition};
 
 use crate::api::RequestContext;
-use crate::api::access::Access;
-use crate::api::refused::{denied, error_fields};
+use crate::api::request::access::Access;
+use crate::api::request::refused::{denied, error_fields};
 
 pub const ACCESS: Access<ListPartitionReassignmentsRequest> = Access::cluster(Operation::Describe, deny);
 

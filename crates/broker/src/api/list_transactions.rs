@@ -8,7 +8,7 @@ use vltava_protocol::make;
 use vltava_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
 use vltava_types::ErrorCode;
 
-use crate::api::access::{Access, AccessContext};
+use crate::api::request::access::{Access, AccessContext};
 
 pub const ACCESS: Access<ListTransactionsRequest> =
     Access::per_resource(&[(Operation::Describe, ResourceType::TransactionalId)]);

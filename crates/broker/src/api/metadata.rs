@@ -17,11 +17,11 @@ use vltava_types::{BrokerId, ErrorCode, PartitionIndex, TopicId};
 
 use crate::Broker;
 use crate::api::RequestContext;
-use crate::api::access::{Access, AccessContext};
-use crate::api::audit::Change;
 use crate::api::create_topics::authorize_creation;
 use crate::api::list_partition_reassignments::hide_new_replicas;
-use crate::api::routing::{image_after_failover, presumed_fenced};
+use crate::api::request::access::{Access, AccessContext};
+use crate::api::request::audit::Change;
+use crate::api::request::routing::{image_after_failover, presumed_fenced};
 use crate::topic_creation::{is_internal, is_valid_name};
 
 /// How long a request waits for automatic topic creation. After that the client retries.

@@ -3,34 +3,25 @@
 //! To add an API:
 //! 1. In a new file, write `pub async fn handle(context: &RequestContext<'_>, request: XRequest) -> XResponse`. A
 //!    handler that authorizes individual resources takes an `AccessContext` instead.
-//! 2. Declare its permissions in that file, as `pub const ACCESS: Access<XRequest>`. See `access.rs`.
+//! 2. Declare its permissions in that file, as `pub const ACCESS: Access<XRequest>`. See `request/access.rs`.
 //! 3. Declare the module here and list it in [`handlers!`]. An API that is not listed is neither advertised nor
 //!    accepted.
-//! 4. Give it an error response in `admission/error_responses.rs`, for requests that exceed the memory limit.
-//! 5. List the response's error code fields in `error_codes.rs`.
+//! 4. Give it an error response in `request/admission/error_responses.rs`, for requests that exceed the memory limit.
+//! 5. List the response's error code fields in `request/error_codes.rs`.
 
-pub(crate) mod access;
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
 mod add_raft_voter;
-pub(crate) mod admission;
 mod alter_client_quotas;
 mod alter_configs;
 mod alter_partition_reassignments;
 mod alter_replica_log_dirs;
 mod alter_share_group_offsets;
 mod alter_user_scram_credentials;
-mod answer;
 pub(crate) mod api_versions;
-pub(crate) mod audit;
-mod balancer;
-mod catch_up;
-mod certificate_reload;
-mod config_resource_type;
-mod config_resources;
+mod configs;
 mod consumer_group_describe;
 mod consumer_group_heartbeat;
-mod context;
 mod create_acls;
 mod create_partitions;
 mod create_topics;
@@ -54,10 +45,9 @@ mod describe_transactions;
 mod describe_user_scram_credentials;
 mod elect_leaders;
 mod end_txn;
-pub(crate) mod error_codes;
+mod extensions;
 mod fetch;
 mod find_coordinator;
-mod grants;
 mod heartbeat;
 mod incremental_alter_configs;
 mod init_producer_id;
@@ -68,40 +58,27 @@ mod list_groups;
 mod list_offsets;
 mod list_partition_reassignments;
 mod list_transactions;
-mod log_levels;
-pub(crate) mod memory;
 mod metadata;
-mod mirrors;
-mod mutation_quota;
 mod offset_commit;
 mod offset_delete;
 mod offset_fetch;
 mod offset_for_leader_epoch;
 mod produce;
-mod redrive_checks;
-mod refused;
 mod remove_raft_voter;
-mod repeats;
-mod reports;
-pub(crate) mod routing;
+pub(crate) mod request;
 mod sasl_authenticate;
 mod sasl_handshake;
-mod security_changes;
 mod share_acknowledge;
 mod share_fetch;
 mod share_group_describe;
 mod share_group_heartbeat;
-mod share_requests;
 mod streams_group_describe;
 mod streams_group_heartbeat;
 mod sync_group;
-mod throttle_time;
-mod tiered_storage;
 mod txn_offset_commit;
 mod unregister_broker;
 mod unregister_controller;
 mod update_features;
-mod voter_changes;
 mod write_txn_markers;
 
 use std::sync::LazyLock;
@@ -112,21 +89,21 @@ use vltava_protocol::messages::{ApiVersion, KafkaRequest as _, KafkaResponse};
 use vltava_protocol::versions::ApiKey;
 use vltava_security::Principal;
 
-use crate::api::answer::respond;
-pub use crate::api::answer::{Answer, Piece, Refusal};
-pub(crate) use crate::api::context::Caller;
-pub use crate::api::context::{CatchUpTimeout, ConnectionInfo, RequestContext};
 use crate::api::delegation_tokens::{
     create as create_delegation_token, describe as describe_delegation_token, expire as expire_delegation_token,
     renew as renew_delegation_token,
 };
-use crate::api::memory::Budget;
-use crate::api::throttle_time::ThrottleTime as _;
 #[allow(deprecated, reason = "keeps the alias at its released path")]
 pub use crate::compat::Patience;
 use crate::quotas::Meter;
 use crate::shares::sessions::ShareConnection;
-pub(crate) use grants::Grants;
+use request::answer::respond;
+pub use request::answer::{Answer, Piece, Refusal};
+pub(crate) use request::context::Caller;
+pub use request::context::{CatchUpTimeout, ConnectionInfo, RequestContext};
+pub(crate) use request::grants::Grants;
+use request::memory::Budget;
+use request::throttle_time::ThrottleTime as _;
 
 /// Declares the dispatch table: API, then the file that handles it.
 macro_rules! handlers {
@@ -245,7 +222,7 @@ pub async fn dispatch(context: &RequestContext<'_>, header: &Header, body: Bytes
         budget: &budget,
         share_connection: &ShareConnection::default(),
     };
-    let answer = admission::serve(&caller, context, header, body).await?;
+    let answer = request::admission::serve(&caller, context, header, body).await?;
     answer.ok_or(FrameError::TooLarge { api, size, limit: budget.limit() }.into())
 }
 
@@ -263,7 +240,7 @@ async fn begin(
             Ok(request) => request,
             Err(denied) => return respond(header, &denied),
         };
-        let image = catch_up::image_for_produce(&context, &request).await;
+        let image = request::catch_up::image_for_produce(&context, &request).await;
         return produce::begin(&context.with(&RequestContext { image, ..*context }), meter, header, request).await;
     }
     if header.api == ApiKey::Fetch {
@@ -295,7 +272,7 @@ fn respond_within<R: KafkaResponse + 'static>(
     header: &Header,
     response: &R,
 ) -> Result<Answer, Refusal> {
-    if admission::is_repeatable(header.api)
+    if request::admission::is_repeatable(header.api)
         && !budget.charge_frame(response.encoded_len(ApiVersion::new(header.version))?)
     {
         return Ok(Answer::Nothing);

@@ -8,9 +8,9 @@ use vltava_protocol::messages::offset_commit_response::{OffsetCommitResponsePart
 use vltava_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse, WireId};
 use vltava_types::{ErrorCode, PartitionIndex, TopicId};
 
-use super::access::{Access, AccessContext};
 use super::join_group::caller;
-use super::routing::merge_topics;
+use super::request::access::{Access, AccessContext};
+use super::request::routing::merge_topics;
 
 pub const ACCESS: Access<OffsetCommitRequest> = Access::checked(
     |context, request: &OffsetCommitRequest| context.authorize(Operation::Read, Resource::group(&request.group_id)),

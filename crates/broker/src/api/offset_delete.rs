@@ -7,9 +7,9 @@ use vltava_protocol::messages::offset_delete_response::{OffsetDeleteResponsePart
 use vltava_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 use vltava_types::{ErrorCode, PartitionIndex};
 
-use super::access::{Access, AccessContext};
-use super::audit::changes;
-use super::routing::merge_topics;
+use super::request::access::{Access, AccessContext};
+use super::request::audit::changes;
+use super::request::routing::merge_topics;
 
 pub const ACCESS: Access<OffsetDeleteRequest> = Access::checked(
     |context, request: &OffsetDeleteRequest| context.authorize(Operation::Delete, Resource::group(&request.group_id)),

@@ -14,7 +14,7 @@ use vltava_protocol::messages::offset_fetch_response::{
 use vltava_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse, StrBytes, WireId};
 use vltava_types::{ErrorCode, LeaderEpoch, TopicId};
 
-use super::access::{Access, AccessContext};
+use super::request::access::{Access, AccessContext};
 
 /// The most groups of a request that are fetched concurrently.
 const MAX_CONCURRENT_GROUPS: usize = 64;

@@ -9,9 +9,9 @@ use vltava_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpoc
 use vltava_types::{ErrorCode, LeaderEpoch, Offset};
 
 use crate::Broker;
-use crate::api::access::{Access, AccessContext};
-use crate::api::catch_up;
-use crate::api::routing::{hosted_partition_by_name, strict_epoch_of_client};
+use crate::api::request::access::{Access, AccessContext};
+use crate::api::request::catch_up;
+use crate::api::request::routing::{hosted_partition_by_name, strict_epoch_of_client};
 
 /// ClusterAction covers every topic.
 pub const ACCESS: Access<OffsetForLeaderEpochRequest> = Access::per_resource(&[

@@ -27,9 +27,9 @@ use vltava_protocol::versions::ApiKey;
 use vltava_types::{ErrorCode, Offset, PartitionIndex, TopicId, TopicPartition};
 
 use crate::Broker;
-use crate::api::access::{Access, AccessContext};
-use crate::api::memory::Budget;
-use crate::api::routing::{LeaderHints, hosted_partition};
+use crate::api::request::access::{Access, AccessContext};
+use crate::api::request::memory::Budget;
+use crate::api::request::routing::{LeaderHints, hosted_partition};
 use crate::api::{Answer, Refusal, RequestContext};
 use crate::metrics::{TopicCounter, TopicCounts};
 use crate::partition::{Acks, AppendError, AppendOptions, Appended, Partition, ProduceError};

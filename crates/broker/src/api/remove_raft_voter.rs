@@ -6,10 +6,10 @@ use vltava_protocol::make;
 use vltava_protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 
 use crate::api::RequestContext;
-use crate::api::access::Access;
-use crate::api::audit::changes;
-use crate::api::refused::{ControllerTimeout, denied, error_fields};
-use crate::api::voter_changes::{change_voter, read_voter};
+use crate::api::request::access::Access;
+use crate::api::request::audit::changes;
+use crate::api::request::refused::{ControllerTimeout, denied, error_fields};
+use crate::api::request::voter_changes::{change_voter, read_voter};
 
 /// The request carries no timeout. This is less than clients wait by default.
 const TIMEOUT_MS: i32 = 20_000;

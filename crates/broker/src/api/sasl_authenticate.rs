@@ -5,7 +5,7 @@ use vltava_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateRespons
 use vltava_types::ErrorCode;
 
 use crate::api::RequestContext;
-use crate::api::access::Access;
+use crate::api::request::access::Access;
 
 pub const ACCESS: Access<SaslAuthenticateRequest> = Access::everyone();
 

@@ -6,7 +6,7 @@ use vltava_protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
 use vltava_types::ErrorCode;
 
 use crate::api::RequestContext;
-use crate::api::access::Access;
+use crate::api::request::access::Access;
 
 pub const ACCESS: Access<SaslHandshakeRequest> = Access::everyone();
 

@@ -11,10 +11,10 @@ use vltava_protocol::messages::{ShareAcknowledgeRequest, ShareAcknowledgeRespons
 use vltava_protocol::share::{CLOSE_SESSION_EPOCH, OPEN_SESSION_EPOCH};
 use vltava_types::ErrorCode;
 
-use super::access::{Access, AccessContext};
-use super::refused::{error_fields, refuse};
-use super::routing::{LeaderHints, node_endpoints};
-use super::share_requests::{
+use super::request::access::{Access, AccessContext};
+use super::request::refused::{error_fields, refuse};
+use super::request::routing::{LeaderHints, node_endpoints};
+use super::request::share_requests::{
     Outcome, acknowledge, authorize_group, batches_of, by_topic_id, current_leader, member, readable_partition,
 };
 use crate::shares::sessions::SessionRequest;

@@ -19,11 +19,11 @@ use vltava_protocol::messages::{ShareFetchRequest, ShareFetchResponse};
 use vltava_protocol::share::{BATCH_OPTIMIZED, CLOSE_SESSION_EPOCH, OPEN_SESSION_EPOCH, RECORD_LIMIT};
 use vltava_types::{ErrorCode, TopicPartition};
 
-use super::access::{Access, AccessContext};
-use super::memory::ENTRY_BYTES;
-use super::refused::{error_fields, refuse};
-use super::routing::{LeaderHints, node_endpoints};
-use super::share_requests::{
+use super::request::access::{Access, AccessContext};
+use super::request::memory::ENTRY_BYTES;
+use super::request::refused::{error_fields, refuse};
+use super::request::routing::{LeaderHints, node_endpoints};
+use super::request::share_requests::{
     Batches, Outcome, acknowledge, authorize_group, batches_of, by_topic_id, current_leader, member, partition_id,
 };
 use crate::metrics::{TopicCounter, TopicCounts};

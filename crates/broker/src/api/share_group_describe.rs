@@ -6,10 +6,10 @@ use vltava_protocol::messages::share_group_describe_response::DescribedGroup;
 use vltava_protocol::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
 use vltava_types::ErrorCode;
 
-use super::access::{Access, AccessContext};
-use super::refused::{denied, error_fields, refuse};
-use super::repeats::Repeats;
-use super::share_requests::{Outcome, check_describable};
+use super::request::access::{Access, AccessContext};
+use super::request::refused::{denied, error_fields, refuse};
+use super::request::repeats::Repeats;
+use super::request::share_requests::{Outcome, check_describable};
 
 pub const ACCESS: Access<ShareGroupDescribeRequest> =
     Access::per_resource(&[(Operation::Describe, ResourceType::Group), (Operation::Describe, ResourceType::Topic)]);

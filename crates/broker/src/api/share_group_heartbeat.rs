@@ -5,11 +5,11 @@ use vltava_protocol::make;
 use vltava_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 
 use super::RequestContext;
-use super::access::Access;
 use super::heartbeat::unless_replaced;
 use super::join_group::caller;
-use super::refused::{error_fields, refuse};
-use super::share_requests::member;
+use super::request::access::Access;
+use super::request::refused::{error_fields, refuse};
+use super::request::share_requests::member;
 
 pub const ACCESS: Access<ShareGroupHeartbeatRequest> = Access::checked(
     |context, request: &ShareGroupHeartbeatRequest| {

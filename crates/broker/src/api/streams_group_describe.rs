@@ -6,8 +6,8 @@ use vltava_protocol::messages::streams_group_describe_response::DescribedGroup;
 use vltava_protocol::messages::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
 use vltava_types::ErrorCode;
 
-use super::repeats::Repeats;
-use crate::api::access::{Access, AccessContext};
+use super::request::repeats::Repeats;
+use crate::api::request::access::{Access, AccessContext};
 use crate::groups::settings::check_streams_protocol;
 
 /// Kafka stores descriptions of topologies only with a plugin (KIP-1331).

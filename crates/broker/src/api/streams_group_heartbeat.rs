@@ -10,8 +10,8 @@ use vltava_types::ErrorCode;
 use super::create_topics::authorize_creation;
 use super::heartbeat::unless_replaced;
 use super::join_group::caller;
-use crate::api::access::{Access, AccessContext};
-use crate::api::audit::Change;
+use crate::api::request::access::{Access, AccessContext};
+use crate::api::request::audit::Change;
 use crate::groups::settings::check_streams_protocol;
 use crate::topic_creation::{self, is_internal, is_valid_name};
 

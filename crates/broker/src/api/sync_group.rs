@@ -6,7 +6,7 @@ use vltava_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 use vltava_types::ErrorCode;
 
 use super::RequestContext;
-use super::access::Access;
+use super::request::access::Access;
 
 pub const ACCESS: Access<SyncGroupRequest> = Access::checked(
     |context, request| context.authorize(Operation::Read, Resource::group(&request.group_id)),

@@ -14,7 +14,7 @@ use vltava_types::{ErrorCode, ProducerEpoch, ProducerId, TopicPartition};
 
 use super::RequestContext;
 use super::offset_commit::{self, commit_existing};
-use crate::api::access::{Access, AccessContext};
+use crate::api::request::access::{Access, AccessContext};
 use crate::shards::log::Transaction;
 use crate::topic_creation::CONSUMER_OFFSETS_TOPIC;
 use crate::transactions;

@@ -8,9 +8,9 @@ use vltava_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerRespons
 use vltava_types::{BrokerId, ErrorCode};
 
 use crate::api::RequestContext;
-use crate::api::access::Access;
-use crate::api::audit::changes;
-use crate::api::refused::{denied, error_fields, mismatched, unanswered};
+use crate::api::request::access::Access;
+use crate::api::request::audit::changes;
+use crate::api::request::refused::{denied, error_fields, mismatched, unanswered};
 
 pub const ACCESS: Access<UnregisterBrokerRequest> = Access::cluster(Operation::Alter, |_, _, error| {
     let (error_code, error_message) = error_fields::<()>(&Err(denied(error)));

@@ -13,9 +13,9 @@ use vltava_protocol::messages::{
 use vltava_types::{BrokerId, ErrorCode};
 
 use crate::api::RequestContext;
-use crate::api::access::Access;
-use crate::api::audit::changes;
-use crate::api::refused::{denied, error_fields, refuse, unanswered};
+use crate::api::request::access::Access;
+use crate::api::request::audit::changes;
+use crate::api::request::refused::{denied, error_fields, refuse, unanswered};
 use crate::controller::ReplicaStatus;
 
 /// The leader needs about half of this to drop an observer. Clients wait longer by default.

@@ -12,9 +12,9 @@ use vltava_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use vltava_types::ErrorCode;
 
 use crate::api::RequestContext;
-use crate::api::access::Access;
-use crate::api::audit::changes;
-use crate::api::refused::{denied, error_fields, refuse, unanswered};
+use crate::api::request::access::Access;
+use crate::api::request::audit::changes;
+use crate::api::request::refused::{denied, error_fields, refuse, unanswered};
 
 /// Keeps the forwarded request within the size of a peer message.
 const MAX_UPDATES: usize = 100;

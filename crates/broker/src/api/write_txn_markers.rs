@@ -12,9 +12,9 @@ use vltava_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse}
 use vltava_types::{EndTxnMarker, ErrorCode, ProducerIdAndEpoch};
 
 use crate::api::RequestContext;
-use crate::api::access::Access;
-use crate::api::audit::changes;
-use crate::api::routing::hosted_partition_by_name;
+use crate::api::request::access::Access;
+use crate::api::request::audit::changes;
+use crate::api::request::routing::hosted_partition_by_name;
 use crate::transactions::{check_enabled, write_marker};
 
 /// The most markers of one request that wait for replication concurrently.

@@ -13,7 +13,7 @@ use vltava_protocol::messages::error_name;
 use vltava_protocol::versions::ApiKey;
 use vltava_types::TopicId;
 
-use crate::api::error_codes::ErrorCodes;
+use crate::api::request::error_codes::ErrorCodes;
 use crate::config::BrokerConfig;
 
 /// What one broker has counted since its start.

@@ -38,8 +38,8 @@ use vltava_protocol::versions::ApiKey;
 use vltava_security::{Principal, sasl};
 
 use crate::Broker;
-use crate::api::admission::{self, HANDOVER_TIMEOUT};
-use crate::api::memory::{Budget, Share};
+use crate::api::request::admission::{self, HANDOVER_TIMEOUT};
+use crate::api::request::memory::{Budget, Share};
 use crate::api::{Answer, Caller, CatchUpTimeout, ConnectionInfo, Grants, Refusal, RequestContext, api_versions};
 use crate::metrics::ListenerCounters;
 use crate::network::connection::discovery::Discovery;

@@ -27,7 +27,8 @@ use vltava_security::Principal;
 use vltava_types::{BrokerId, ErrorCode};
 
 use crate::api::describe_cluster::{self, CONTROLLERS};
-use crate::api::{ConnectionInfo, api_versions, audit, describe_quorum};
+use crate::api::request::audit;
+use crate::api::{ConnectionInfo, api_versions, describe_quorum};
 use crate::authorizer::{authorized_operations, configured_authorizer};
 use crate::config::BrokerConfig;
 use crate::controller::Controller;

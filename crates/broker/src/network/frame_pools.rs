@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::select_all;
 
-use crate::api::memory::{Pool, Share};
+use crate::api::request::memory::{Pool, Share};
 
 /// A full batch of the Java producer's default size is below this.
 const FREE_BYTES: usize = 32 << 10;

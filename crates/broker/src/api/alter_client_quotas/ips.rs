@@ -7,8 +7,8 @@ use vltava_metadata::quotas::IpQuota;
 use vltava_protocol::messages::alter_client_quotas_request::OpData;
 
 use super::{IP, Parts, check_distinct, invalid};
-use crate::api::access::AccessContext;
-use crate::api::security_changes::{decide, merge};
+use crate::api::request::access::AccessContext;
+use crate::api::request::security_changes::{decide, merge};
 
 /// `None` if the entry changes nothing.
 pub(super) fn read(parts: &Parts<'_>, operations: &[OpData]) -> Result<Option<IpQuota>, ControllerError> {

@@ -8,8 +8,8 @@ use vltava_protocol::messages::ProduceRequest;
 use vltava_types::{ErrorCode, ProducerIdAndEpoch, TopicPartition};
 
 use super::{Failure, find_topic};
-use crate::api::access::AccessContext;
-use crate::api::routing::hosted_partition;
+use crate::api::request::access::AccessContext;
+use crate::api::request::routing::hosted_partition;
 use crate::transactions::{is_coordinator_unavailable, verify_all};
 
 /// The first version whose clients know TRANSACTION_ABORTABLE.

@@ -11,9 +11,9 @@ use vltava_protocol::messages::ShareFetchRequest;
 use vltava_protocol::share::RECORD_LIMIT;
 use vltava_types::{ErrorCode, TopicPartition};
 
-use crate::api::access::AccessContext;
 use crate::api::fetch::{end_of_wait, is_unknown_or_denied};
-use crate::api::share_requests::readable_partition;
+use crate::api::request::access::AccessContext;
+use crate::api::request::share_requests::readable_partition;
 use crate::shares::delivery::Delivery;
 use crate::shares::hosted::HostedPartition;
 use crate::shares::sessions::Session;

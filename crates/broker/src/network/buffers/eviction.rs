@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use crate::api::memory::READ_TIMEOUT;
+use crate::api::request::memory::READ_TIMEOUT;
 
 /// Closing a connection with less would gain nothing. It may only have a request queued behind a long poll.
 const MIN_BYTES: usize = 16 << 10;

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use vltava_protocol::versions::ApiKey;
 
 use crate::Broker;
-use crate::api::routing::presumed_fenced;
+use crate::api::request::routing::presumed_fenced;
 
 /// How long after its session expires an isolated broker rejects new connections.
 const REFUSAL_PERIOD: Duration = Duration::from_secs(10);

@@ -17,7 +17,7 @@ use vltava_security::sasl::ServerConfig;
 use vltava_security::{AUDIT, Principal};
 
 use crate::Broker;
-use crate::api::memory::{Budget, Share};
+use crate::api::request::memory::{Budget, Share};
 use crate::api::{Answer, Caller, CatchUpTimeout, ConnectionInfo, Grants, RequestContext};
 use crate::metrics::LoginOutcome;
 use crate::network::connection::reader::{FrameReader, ReadError};

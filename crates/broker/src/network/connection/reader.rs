@@ -9,7 +9,7 @@ use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::api::memory::{READ_TIMEOUT, Share};
+use crate::api::request::memory::{READ_TIMEOUT, Share};
 use crate::network::buffers::Usage;
 use crate::network::frame_pools::{FramePools, Speed};
 

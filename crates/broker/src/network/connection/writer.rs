@@ -15,7 +15,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{Notify, mpsc};
 use vltava_host::net::FileSink;
 
-use crate::api::memory::{Lease, READ_TIMEOUT};
+use crate::api::request::memory::{Lease, READ_TIMEOUT};
 use crate::api::{Answer, Piece, Refusal};
 use crate::network::buffers::Usage;
 
