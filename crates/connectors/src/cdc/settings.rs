@@ -26,7 +26,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     Setting::optional("database.sslkey", String, "The client's unencrypted key, as PEM or DER."),
     Setting::optional("plugin.name", String, "The connector always uses pgoutput."),
     Setting::with_default("slot.name", String, "debezium", "The replication slot. Each connector needs its own."),
-    crate::postgres::predecessor::SETTING,
+    crate::postgres::connection::predecessor::SETTING,
     Setting::with_default("slot.failover", Boolean, "false", "Whether a new slot is synchronized to standbys."),
     Setting::with_default(
         "offset.mismatch.strategy",

@@ -3,6 +3,13 @@
 //! A pooler such as PgBouncer lends a server session for one transaction, and then to any other application. So a pooled
 //! connection leaves nothing in a session: its settings are local to each transaction, and it prepares no statement.
 
+pub(super) mod claim;
+pub(super) mod database;
+pub(super) mod driver;
+pub(crate) mod predecessor;
+pub(super) mod settings;
+pub(crate) mod tls;
+
 use std::sync::Arc;
 
 use postgres_protocol::escape::escape_literal;
@@ -15,7 +22,7 @@ use tokio_postgres::{Client, Error, Row, Statement};
 const INSPECT: &str = "SELECT current_setting('server_version_num')::int, \
     EXISTS (SELECT FROM pg_settings WHERE name = 'application_name' AND source = 'client' AND setting = left($1, 63))";
 
-pub(super) struct Connection {
+pub(crate) struct Connection {
     /// A statement that depends on the settings must run after [`Connection::begin`] or in [`Connection::alone`].
     pub(super) client: Client,
     pub(super) server_version: i32,

@@ -4,6 +4,18 @@
 //! that it began with. So each transaction describes its tables again, after its writes have locked them, and starts
 //! over if one has changed. A rejection, too, counts only if the description was current.
 
+pub(super) mod debezium_sink;
+pub(super) mod definition;
+pub(super) mod destination;
+pub(super) mod flavor;
+pub(super) mod losses;
+pub(super) mod moved_rows;
+pub(super) mod parameters;
+pub(super) mod placeholder;
+pub(super) mod selection;
+pub(super) mod sql;
+pub(super) mod statement;
+
 use std::collections::{HashMap, HashSet};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,18 +27,18 @@ use tokio_postgres::error::SqlState;
 use vltava_connect_api::change_event::{self, NEW_KEY, OLD_KEY};
 use vltava_connect_api::{Config, ConfigError, Kind, Record, Setting, Sink, SinkError};
 
-use super::calendar::Moment;
-use super::claim::Claim;
-use super::connection::{Connection, Query};
-use super::database::Database;
-use super::destination::{Catalog, Column, Destination};
-use super::flavor::{CONFLUENT, Flavor};
-use super::losses::{Loss, Losses};
-use super::moved_rows::{self, MovedRows, OldRow};
-use super::parameters::{self, Parameter, Rules};
-use super::predecessor::{self, Predecessor};
-use super::statement::{self, Action, Cell, Plan, Planner};
-use super::{driver, placeholder, settings, zones};
+use super::connection::claim::Claim;
+use super::connection::database::Database;
+use super::connection::predecessor::{self, Predecessor};
+use super::connection::{Connection, Query, driver, settings};
+use super::values::calendar::Moment;
+use super::values::zones;
+use destination::{Catalog, Column, Destination};
+use flavor::{CONFLUENT, Flavor};
+use losses::{Loss, Losses};
+use moved_rows::{MovedRows, OldRow};
+use parameters::{Parameter, Rules};
+use statement::{Action, Cell, Plan, Planner};
 
 pub(super) const HIDE_MESSAGES: Setting = Setting::with_default(
     "trim.sensitive.log",

@@ -1,5 +1,17 @@
 //! Polls tables or a query for new rows.
 
+pub(super) mod blind_spots;
+pub(super) mod columns;
+pub(super) mod cursor;
+pub(super) mod horizon;
+pub(super) mod identity;
+pub(super) mod probe;
+pub(super) mod result_columns;
+pub(super) mod samples;
+pub(super) mod select;
+pub(super) mod storage;
+pub(super) mod tables;
+
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,18 +22,16 @@ use tokio_postgres::Client;
 use tokio_postgres::types::Type as Sql;
 use vltava_connect_api::{Config, ConfigError, Kind, Offsets, Setting, Source, SourceBatch};
 
-use super::columns::{self, Mapping};
-use super::connection::Connection;
-use super::cursor::{Cursor, Limits};
-use super::database::Database;
-use super::driver;
-use super::horizon::{self, Horizon, Stall, Transaction, Waits};
-use super::identity::{self, Identity, Verdict};
-use super::samples::Covered;
-use super::select::{Attribute, Mode, Order, Place};
-use super::storage::{File, Storage};
-use super::tables::{Selection, Table};
-use super::{blind_spots, result_columns, settings};
+use super::connection::database::Database;
+use super::connection::{Connection, driver, settings};
+use columns::Mapping;
+use cursor::{Cursor, Limits};
+use horizon::{Horizon, Stall, Transaction, Waits};
+use identity::{Identity, Verdict};
+use samples::Covered;
+use select::{Attribute, Mode, Order, Place};
+use storage::{File, Storage};
+use tables::{Selection, Table};
 
 const MAX_IDLE_WAIT: Duration = Duration::from_millis(500);
 

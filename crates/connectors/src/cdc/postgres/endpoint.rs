@@ -17,8 +17,8 @@ use tokio_rustls::TlsConnector;
 use vltava_connect_api::{Config, ConfigError};
 
 use super::connection::{Connection, Socket};
-use crate::postgres::predecessor::Predecessor;
-use crate::postgres::tls::Trust;
+use crate::postgres::connection::predecessor::Predecessor;
+use crate::postgres::connection::tls::Trust;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 

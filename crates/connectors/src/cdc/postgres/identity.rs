@@ -14,7 +14,7 @@ use super::connection::{Connection, LOCK_NOT_AVAILABLE, OUTWAIT_AUTOVACUUM, Serv
 use crate::cdc::machine::MAX_NAMED_TABLES;
 use crate::cdc::records::definition::{TableName, identity_statements};
 use crate::cdc::records::filter::pattern;
-use crate::postgres::names::quote;
+use crate::postgres::values::names::quote;
 
 /// The replica identities to set, as they follow `REPLICA IDENTITY`.
 pub(crate) struct Identities(Vec<(Pattern, String)>);

@@ -14,7 +14,7 @@ use super::slot::{START_OVER, Slot};
 use crate::cdc::machine::MAX_NAMED_TABLES;
 use crate::cdc::machine::start::SnapshotMode;
 use crate::cdc::records::options::{Operation, Options};
-use crate::postgres::names::quote;
+use crate::postgres::values::names::quote;
 
 /// The first version that can publish generated columns.
 const GENERATED_VERSION: u32 = 180_000;

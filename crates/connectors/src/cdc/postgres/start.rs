@@ -29,7 +29,7 @@ use crate::cdc::machine::survey::Survey;
 use crate::cdc::machine::{Machine, Opened};
 use crate::cdc::records::events::Events;
 use crate::cdc::records::options::Options;
-use crate::postgres::predecessor;
+use crate::postgres::connection::predecessor;
 
 const MIN_SERVER_VERSION: u32 = 120_000;
 

@@ -12,7 +12,7 @@ use super::naming::Naming;
 use crate::cdc::machine::start::SnapshotMode;
 use crate::cdc::values::hex::from_hex;
 use crate::cdc::values::types::Modes;
-use crate::postgres::names::MOVED_ROWS_TABLE;
+use crate::postgres::values::names::MOVED_ROWS_TABLE;
 
 /// The most asterisks of a mask.
 const MAX_MASK_CHARACTERS: usize = 65_536;

@@ -5,7 +5,7 @@ use vltava_connect_api::time::{NANOS_PER_DAY, NANOS_PER_SECOND};
 use vltava_connect_api::{Schema, Type, Value};
 
 use super::schemas::Rounding;
-use crate::postgres::calendar::{Moment, TimeOfDay};
+use crate::postgres::values::calendar::{Moment, TimeOfDay};
 
 /// Debezium's microseconds for `infinity` and `-infinity`.
 const INFINITE_MICROS: [i64; 2] = [9_223_372_036_825_200_000, -9_223_372_036_832_400_000];
