@@ -122,3 +122,11 @@ fn failure(path: &Path, source: io::Error) -> StorageError {
         _ => StorageError::Io { path, source },
     }
 }
+
+/// Ignores a lack of free space or file descriptors, for a write that is optional.
+pub(crate) fn ignore_if_full(outcome: Result<(), StorageError>) -> Result<(), StorageError> {
+    match outcome {
+        Err(error) if error.is_full() => Ok(()),
+        outcome => outcome,
+    }
+}

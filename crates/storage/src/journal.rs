@@ -63,11 +63,11 @@ use vltava_host::{fs, task};
 use vltava_types::{DirectoryId, Offset, TopicId};
 
 use crate::error::AtPath;
-use crate::flusher::SYNC_BYTES;
-use crate::lazy_file::LazyFile;
+use crate::file::lazy_file::LazyFile;
+use crate::file::pacer::SYNC_BYTES;
+use crate::file::tail::Chunk;
 use crate::segment::Segment;
-use crate::tail::Chunk;
-use crate::{Flush, PacedJob, Pacer, StorageError};
+use crate::{PacedJob, Pacer, StorageError};
 
 pub(crate) use contents::JournalContents;
 use file::JournalFile;
@@ -196,13 +196,12 @@ impl Journal {
         self.write_behind.budget.is_disabled.store(true, Ordering::Relaxed);
     }
 
-    /// Makes the appends of `flushes` durable with one write and one sync. All must be [`Flush::is_journaled`]. After
-    /// [`Commit::Durable`], pass each to [`crate::Log::end_flush`]. An error means that the log directory has failed.
-    pub fn commit(&self, flushes: &mut [Flush]) -> Result<Commit, StorageError> {
+    /// See [`Journal::commit`].
+    pub(crate) fn commit_appends(&self, appends: &[impl AsRef<JournalAppend>]) -> Result<Commit, StorageError> {
         let active = self.active.load(Ordering::Relaxed);
         for index in [active, 1 - active] {
-            let commit = self.commit_to(index, flushes)?;
-            self.on_commit(commit, flushes);
+            let commit = self.commit_to(index, appends)?;
+            self.on_commit(commit, appends);
             if commit != Commit::NoSpace {
                 self.active.store(index, Ordering::Relaxed);
                 return Ok(commit);
@@ -211,19 +210,18 @@ impl Journal {
         Ok(Commit::NoSpace)
     }
 
-    /// Like [`Journal::commit`], in the spare file, so that it need not wait for a commit in flight. Returns
-    /// [`Commit::Stale`] if that file does not take the appends.
-    pub fn commit_beside(&self, flushes: &mut [Flush]) -> Result<Commit, StorageError> {
+    /// See [`Journal::commit_beside`].
+    pub(crate) fn commit_to_spare(&self, appends: &[impl AsRef<JournalAppend>]) -> Result<Commit, StorageError> {
         if !self.has_spare_file() {
             return Ok(Commit::Stale);
         }
-        let commit = self.commit_to(1 - self.active.load(Ordering::Relaxed), flushes)?;
-        self.on_commit(commit, flushes);
+        let commit = self.commit_to(1 - self.active.load(Ordering::Relaxed), appends)?;
+        self.on_commit(commit, appends);
         Ok(if commit == Commit::NoSpace { Commit::Stale } else { commit })
     }
 
-    fn commit_to(&self, index: usize, flushes: &[Flush]) -> Result<Commit, StorageError> {
-        let commit = self.files[index].commit(flushes, &self.releases)?;
+    fn commit_to(&self, index: usize, appends: &[impl AsRef<JournalAppend>]) -> Result<Commit, StorageError> {
+        let commit = self.files[index].commit(appends, &self.releases)?;
         let Some(volume) = self.volume.get().filter(|_| commit == Commit::Durable) else { return Ok(commit) };
         // Not beside the commit: a recorded end that is ahead of the journal must prove that the journal is outdated.
         match self.record_ends(volume) {
@@ -242,27 +240,24 @@ impl Journal {
     pub(crate) async fn commit_on(
         &self,
         ring: &mut Ring,
-        flushes: &mut [Flush],
+        appends: &[impl AsRef<JournalAppend>],
     ) -> Result<Option<Commit>, StorageError> {
         if self.volume.get().is_some() {
             return Ok(None);
         }
         let active = self.active.load(Ordering::Relaxed);
-        let commit = self.files[active].commit_on(ring, flushes, &self.releases).await?;
-        Ok(commit.inspect(|commit| self.on_commit(*commit, flushes)))
+        let commit = self.files[active].commit_on(ring, appends, &self.releases).await?;
+        Ok(commit.inspect(|commit| self.on_commit(*commit, appends)))
     }
 
-    fn on_commit(&self, commit: Commit, flushes: &mut [Flush]) {
+    fn on_commit(&self, commit: Commit, appends: &[impl AsRef<JournalAppend>]) {
         match commit {
             Commit::NoSpace => self.needs_maintenance.notify_one(),
             Commit::Stale => {}
             Commit::Durable => {
-                for append in flushes.iter().filter_map(|flush| flush.journaled.as_ref()) {
+                for append in appends.iter().map(AsRef::as_ref) {
                     self.write_behind.on_committed(&append.segment, append.positions());
                 }
-                // The epoch checkpoints are still unwritten. Until they are written, recovery reads the epochs from the
-                // batches.
-                flushes.iter_mut().for_each(|flush| flush.epochs = None);
             }
         }
     }
@@ -487,8 +482,8 @@ mod tests {
         let mut batch = BatchBuilder::new();
         batch.append(TimestampMs(1), None, Some(b"value"), &[]);
         log.append_as_leader(&batch.build()).unwrap();
-        let mut flushes = [log.begin_flush().unwrap()];
-        let mut commit = Box::pin(log_dir.journal().commit_on(&mut ring, &mut flushes));
+        let appends = [log.begin_flush().unwrap()];
+        let mut commit = Box::pin(log_dir.journal().commit_on(&mut ring, &appends));
         let is_pending = commit.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending();
 
         assert_eq!(log.truncate_to(Offset(0)).unwrap(), Offset(0));

@@ -11,91 +11,65 @@
 //! - [`SetAsideStore`] keeps the data that a broker can neither use nor explain.
 //! - [`inspect`] checks the files of a stopped broker.
 //!
+//! Each folder uses only those before it: `file`, `state`, `segment`, `set_aside`, `journal`, `log`, `log_dir`,
+//! `offline`.
+//!
 //! This crate does not know which broker leads a partition, and the caller supplies the high watermark. Batches are
 //! stored in their wire format. The caller validates them and assigns their offsets and epochs.
 //!
 //! Invariant, per log: `log_start_offset <= recovery_point <= log_end_offset`. Everything below the recovery point is
 //! on disk, in a segment or in the journal.
 //!
-//! Each module that must survive a crash opens with its argument: `journal`, `log_dir::loading`, `recovery`,
-//! `log_dir::incomplete_logs`, `truncation`, `cleaner::swap` and `relocation`.
+//! Each module that must survive a crash opens with its argument: `journal`, `log_dir::loading`, `log::recovery`,
+//! `log_dir::incomplete_logs`, `log::truncation`, `log::cleaner::swap` and `log_dir::relocation`.
 
-mod checked_file;
-mod checkpoint;
-mod cleaner;
 mod compat;
-mod config;
-mod deletion_guard;
-mod epoch_checkpoint;
 mod error;
-mod flusher;
-pub mod import;
-mod index;
-mod inspection;
+mod file;
 mod journal;
-mod lazy_file;
-mod load_progress;
 mod log;
 mod log_dir;
-mod log_manager;
-mod meta_properties;
-mod pacer;
-mod partition_metadata;
-mod partition_name;
-mod producer_snapshot;
-mod reader;
-mod recovery;
-mod region;
-mod relocation;
-mod retention;
-mod scan;
-mod scrub;
+mod offline;
 mod segment;
-mod segment_list;
 mod set_aside;
-mod tail;
-mod transaction_index;
-mod truncation;
+mod state;
 
-pub use checkpoint::OffsetCheckpoint;
-pub use cleaner::{
+#[allow(deprecated)]
+pub use compat::{Rival, Throttle};
+pub use error::StorageError;
+pub use file::names::{METADATA_TOPIC_DIRECTORY, is_log_file};
+pub use file::pacer::{Job as PacedJob, Pacer};
+pub use file::partition_name::{ParsePartitionNameError, PartitionName};
+pub use file::tail::RecentRecords;
+pub use journal::{Commit, Journal, LastJournalDir};
+pub use log::cleaner::{
     CleanableRange, CleanedSegment, CleanedUpTo, CleanerOptions, CleaningError, CleaningPass, CleaningStats,
     CleaningStep, LogFacts, OffsetMapLimits, SegmentFacts, cleanable_range, dirtiest,
 };
-#[allow(deprecated)]
-pub use compat::{Rival, Throttle};
-pub use config::LogConfig;
-pub use deletion_guard::LogCheckpoint;
-pub use error::StorageError;
+pub use log::config::LogConfig;
+pub use log::deletion_guard::LogCheckpoint;
+pub use log::load_progress::{LoadProgress, Loading};
+pub use log::reader::{LogReader, ReadLimits, TimestampedOffset};
+pub use log::recovery::RecoveryReport;
+pub use log::region::{FileRegion, WarmRead};
+pub use log::retention::{DeletedFile, DeletedSegments};
+pub use log::scrub::SegmentScrub;
+pub use log::{Appended, Flush, Log, LogOptions, RecoveryCheckpoint, RecoveryPoints};
 #[cfg(vltava_sim)]
-pub use flusher::EARLY_COMMITS;
-pub use flusher::{Flush, Flushable, Flusher};
-pub use inspection::{Depth, Finding, Inspection, SegmentSummary, Severity, inspect};
-pub use journal::{Commit, Journal, LastJournalDir};
-pub use load_progress::{LoadProgress, Loading};
-pub use log::{Appended, Log, LogOptions, RecoveryCheckpoint, RecoveryPoints};
+pub use log_dir::flusher::EARLY_COMMITS;
+pub use log_dir::flusher::{Flushable, Flusher};
+pub use log_dir::log_manager::LogManager;
+pub use log_dir::relocation::{Copied, DuplicateLog, FutureLog, is_newer};
 pub use log_dir::stopped::{StoppedDirectory, StoppedLog};
-pub use log_dir::{
-    HostedTopics, LoadFailure, LoadedLog, LogDir, Removal, Survey, UnsyncedLog, is_log_file, request_adoption,
-};
-pub use log_manager::LogManager;
-pub use meta_properties::MetaProperties;
-pub use pacer::{Job as PacedJob, Pacer};
-pub use partition_name::{ParsePartitionNameError, PartitionName};
-pub use producer_snapshot::{decode as decode_producers, encode as encode_producers};
-pub use reader::{LogReader, ReadLimits, TimestampedOffset};
-pub use recovery::RecoveryReport;
-pub use region::{FileRegion, WarmRead};
-pub use relocation::{Copied, DuplicateLog, FutureLog, is_newer};
-pub use retention::{DeletedFile, DeletedSegments};
-pub use scrub::SegmentScrub;
+pub use log_dir::{HostedTopics, LoadFailure, LoadedLog, LogDir, Removal, Survey, UnsyncedLog, request_adoption};
+pub use offline::import;
+pub use offline::inspection::{Depth, Finding, Inspection, SegmentSummary, Severity, inspect};
+pub use offline::salvage::{Salvage, SalvagedBatch};
 pub use segment::SegmentInfo;
+pub use segment::transaction_index::AbortedTransaction;
 pub use set_aside::{
-    Redundancy, Salvage, SalvagedBatch, SetAsideItem, SetAsideLimits, SetAsideReason, SetAsideStore, set_aside,
-    set_aside_bytes,
+    Redundancy, SetAsideItem, SetAsideLimits, SetAsideReason, SetAsideStore, set_aside, set_aside_bytes,
 };
-pub use tail::RecentRecords;
-pub use transaction_index::AbortedTransaction;
-
-/// The directory of the metadata quorum's log. It sits beside the partition directories, but is not loaded with them.
-pub const METADATA_TOPIC_DIRECTORY: &str = "__cluster_metadata-0";
+pub use state::checkpoint::OffsetCheckpoint;
+pub use state::meta_properties::MetaProperties;
+pub use state::producer_snapshot::{decode as decode_producers, encode as encode_producers};

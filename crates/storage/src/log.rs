@@ -2,10 +2,21 @@
 
 mod append;
 mod checksums;
+pub(crate) mod cleaner;
+pub(crate) mod config;
+pub(crate) mod deletion_guard;
 mod epochs;
 mod flush;
 mod journaling;
+pub(crate) mod load_progress;
 mod producers;
+pub(crate) mod reader;
+pub(crate) mod recovery;
+pub(crate) mod region;
+pub(crate) mod retention;
+pub(crate) mod scrub;
+pub(crate) mod segment_list;
+pub(crate) mod truncation;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -18,20 +29,19 @@ use vltava_protocol::batch::BatchHeader;
 use vltava_replication::{EpochCache, ProducerStates};
 use vltava_types::{LeaderEpoch, Offset, TimestampMs, TopicId};
 
-use crate::deletion_guard::DeletionGuard;
-use crate::epoch_checkpoint::EpochCheckpoint;
 use crate::error::AtPath;
-use crate::lazy_file::LazyFile;
-use crate::log_dir::StartEpoch;
-use crate::segment::{SNAPSHOT_SUFFIX, Segment, SegmentEnd, file_path};
-use crate::transaction_index::TransactionIndexFiles;
-use crate::{
-    LoadProgress, LogConfig, LogReader, OffsetCheckpoint, PartitionName, SegmentInfo, StorageError, partition_metadata,
-    producer_snapshot,
-};
+use crate::file::lazy_file::LazyFile;
+use crate::file::names::{SNAPSHOT_SUFFIX, file_path};
+use crate::segment::transaction_index::{TransactionIndexFiles, entries_of};
+use crate::segment::{Segment, SegmentEnd};
+use crate::state::epoch_checkpoint::EpochCheckpoint;
+use crate::state::start_epochs::StartEpoch;
+use crate::state::{partition_metadata, producer_snapshot};
+use crate::{LoadProgress, LogConfig, LogReader, OffsetCheckpoint, PartitionName, SegmentInfo, StorageError};
+use deletion_guard::DeletionGuard;
 
 pub use append::Appended;
-pub use flush::RecoveryCheckpoint;
+pub use flush::{Flush, RecoveryCheckpoint};
 pub(crate) use journaling::JournalTail;
 pub(crate) use producers::replay_producer;
 
@@ -436,6 +446,17 @@ impl Log {
         Ok(())
     }
 
+    pub(crate) fn write_transaction_indexes(&mut self) -> Result<(), StorageError> {
+        self.transaction_indexes.write(&self.directory, &entries_of(&self.segments))
+    }
+
+    /// Whether a move is in progress. Compaction must wait for it: the copy may already hold a record, and would never
+    /// receive a tombstone that compaction removes.
+    #[must_use]
+    pub fn is_being_copied(&self) -> bool {
+        Arc::strong_count(&self.copies) > 1
+    }
+
     /// Removes a segment's files at once.
     pub(crate) fn remove_files(&mut self, segment: &Segment) -> Result<(), StorageError> {
         self.directory_version += 1;
@@ -474,14 +495,6 @@ fn roll_back(segment: &Segment, end: &SegmentEnd, error: StorageError) -> Storag
     match segment.roll_back(end) {
         Ok(()) => error,
         Err(failure) => failure.into_disk_failure(),
-    }
-}
-
-/// Ignores a lack of free space or file descriptors, for a write that is optional.
-pub(crate) fn ignore_if_full(outcome: Result<(), StorageError>) -> Result<(), StorageError> {
-    match outcome {
-        Err(error) if error.is_full() => Ok(()),
-        outcome => outcome,
     }
 }
 

@@ -4,14 +4,16 @@ mod adoption;
 mod checkpoints;
 mod creation;
 mod entries;
+pub(crate) mod flusher;
 mod hosted_topics;
 mod incomplete_logs;
 mod last_epoch;
 mod loading;
-mod lock;
+pub(crate) mod log_manager;
+pub(crate) mod relocation;
 mod removal;
+mod removed_records;
 mod siblings;
-mod start_epochs;
 pub(crate) mod stopped;
 mod survey;
 
@@ -27,28 +29,24 @@ use vltava_host::fs::Directory;
 use vltava_host::task::block_in_place;
 use vltava_types::{BrokerEpoch, DirectoryId, Offset, TimestampMs, Uuid};
 
-use crate::error::AtPath;
-use crate::log::{check_is_free, ignore_if_full};
-use crate::meta_properties::JOURNAL_DIR_FEATURE;
+use crate::error::{AtPath, ignore_if_full};
+use crate::file::lock::Lock;
+use crate::log::check_is_free;
+use crate::state::meta_properties;
+use crate::state::meta_properties::JOURNAL_DIR_FEATURE;
+use crate::state::start_epochs::StartEpochs;
 use crate::{
     Journal, LoadProgress, Log, MetaProperties, OffsetCheckpoint, Pacer, PartitionName, SetAsideReason, StorageError,
-    meta_properties,
 };
 
 pub use adoption::request_adoption;
 pub use creation::UnsyncedLog;
-pub use entries::is_log_file;
-pub(crate) use entries::{
-    Entry, name_of, name_with_id, numbered_file, parse_unique_name, split_log_file, strip_unique_suffix, unique_name,
-};
+pub(crate) use entries::Entry;
 pub use hosted_topics::HostedTopics;
 pub(crate) use incomplete_logs::mark_metadata_replaced;
 pub(crate) use last_epoch::write_last_broker_epoch;
 pub use loading::{LoadFailure, LoadedLog};
-pub use lock::KafkaLock;
-pub(crate) use lock::{LOCK_FILE, Lock};
 pub use removal::Removal;
-pub(crate) use start_epochs::{StartEpoch, StartEpochs};
 pub use survey::Survey;
 
 pub(crate) const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";
@@ -56,9 +54,7 @@ pub(crate) const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";
 /// durable, because it only warns against the page cache, which a reboot clears too.
 pub(crate) const FAILED_FILE: &str = "vltava-failed";
 const UNREPLICATED_TAILS_FILE: &str = "vltava-unreplicated-tails";
-pub(crate) const DELETE_SUFFIX: &str = "-delete";
 const JOB_PROGRESS_FILE: &str = "vltava-job-progress";
-pub(crate) const STRAY_SUFFIX: &str = "-stray";
 pub(crate) const RECOVERY_POINT_CHECKPOINT: &str = "recovery-point-offset-checkpoint";
 pub(crate) const HIGH_WATERMARK_CHECKPOINT: &str = "replication-offset-checkpoint";
 pub(crate) const LOG_START_CHECKPOINT: &str = "log-start-offset-checkpoint";
@@ -368,12 +364,12 @@ impl LogDir {
     /// What [`LogDir::save_job_progress`] has written last. `None` if it is missing or corrupt.
     #[must_use]
     pub fn job_progress(&self) -> Option<String> {
-        crate::checked_file::read(&self.path.join(JOB_PROGRESS_FILE))
+        crate::file::checked_file::read(&self.path.join(JOB_PROGRESS_FILE))
     }
 
     /// Stores the progress of the broker's periodic jobs. Losing it only repeats or delays their work.
     pub fn save_job_progress(&self, text: &str) -> Result<(), StorageError> {
-        crate::checked_file::write(&self.path.join(JOB_PROGRESS_FILE), text)
+        crate::file::checked_file::write(&self.path.join(JOB_PROGRESS_FILE), text)
     }
 
     /// Whether [`LogDir::remove_deleted`] has directories to remove, now or later.

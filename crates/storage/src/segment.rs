@@ -1,5 +1,10 @@
 //! One segment: a `.log` file and its two indexes.
 
+pub(crate) mod checked;
+pub(crate) mod index;
+pub(crate) mod scan;
+pub(crate) mod transaction_index;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -10,11 +15,12 @@ use vltava_protocol::batch::{BatchHeader, HEADER_SIZE, LOG_OVERHEAD};
 use vltava_types::{LeaderEpoch, Offset, TimestampMs};
 
 use crate::error::{AtPath, none_if_corrupt};
-use crate::index::{OffsetEntry, OffsetIndex, TimeEntry, TimeIndex, WriteMode};
-use crate::lazy_file::LazyFile;
-use crate::region::Checked;
-use crate::scan::{Scan, ScannedBatch};
+use crate::file::lazy_file::LazyFile;
+use crate::file::names::{CLEANED_SUFFIX, LOG_SUFFIX, OFFSET_INDEX_SUFFIX, TIME_INDEX_SUFFIX, file_path};
 use crate::{AbortedTransaction, StorageError};
+use checked::Checked;
+use index::{OffsetEntry, OffsetIndex, TimeEntry, TimeIndex, WriteMode};
+use scan::{Scan, ScannedBatch};
 
 /// A segment, for tools, metrics and tests.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,26 +28,6 @@ pub struct SegmentInfo {
     pub base_offset: Offset,
     pub size_bytes: u64,
     pub largest_timestamp: TimestampMs,
-}
-
-pub(crate) const LOG_SUFFIX: &str = "log";
-pub(crate) const OFFSET_INDEX_SUFFIX: &str = "index";
-pub(crate) const TIME_INDEX_SUFFIX: &str = "timeindex";
-pub(crate) const SNAPSHOT_SUFFIX: &str = "snapshot";
-pub(crate) const DELETED_SUFFIX: &str = "deleted";
-/// Added to the names of a segment that compaction writes.
-pub(crate) const CLEANED_SUFFIX: &str = "cleaned";
-/// Added to the names of a cleaned segment while it replaces its sources.
-pub(crate) const SWAP_SUFFIX: &str = "swap";
-
-/// `<directory>/<20 digits of the base offset>.<suffix>`.
-pub(crate) fn file_path(directory: &Path, base_offset: Offset, suffix: &str) -> PathBuf {
-    directory.join(format!("{:020}.{suffix}", base_offset.value()))
-}
-
-/// Removes a file of a segment, if it is there. Durable after [`fs::sync_dir`].
-pub(crate) fn remove_if_present(path: &Path) -> Result<(), StorageError> {
-    fs::remove_if_present(path).at(path)
 }
 
 /// Shared by the log, which is the only writer, and its readers. Each reader keeps its own limit for the active
@@ -58,7 +44,7 @@ pub(crate) struct Segment {
     checked: Mutex<Checked>,
     pub offset_index: OffsetIndex,
     pub time_index: TimeIndex,
-    /// The transactions whose abort markers are in this segment, in order: see [`crate::transaction_index`].
+    /// The transactions whose abort markers are in this segment, in order: see [`transaction_index`].
     pub aborted: RwLock<Vec<AbortedTransaction>>,
     /// Whether the segment is in each of the two queues of its directory's write-behind job.
     pub is_listed: AtomicBool,

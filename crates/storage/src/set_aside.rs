@@ -7,7 +7,6 @@
 mod item;
 mod reason;
 mod records;
-mod salvage;
 mod store;
 
 use std::path::{Path, PathBuf};
@@ -15,15 +14,13 @@ use std::path::{Path, PathBuf};
 use vltava_host::fs::{self, Directory};
 use vltava_types::mutation;
 
-use crate::error::AtPath;
-use crate::log::ignore_if_full;
-use crate::log_dir::{DELETE_SUFFIX, STRAY_SUFFIX, name_of, name_with_id, unique_name};
+use crate::error::{AtPath, ignore_if_full};
+use crate::file::names::{DELETE_SUFFIX, STRAY_SUFFIX, name_of, name_with_id, unique_name};
 use crate::{PartitionName, StorageError};
 
 pub use item::SetAsideItem;
 pub use reason::SetAsideReason;
-pub(crate) use records::set_aside_segments;
-pub use salvage::{Salvage, SalvagedBatch};
+pub(crate) use records::{copy, link, set_aside_segments};
 pub use store::{Redundancy, SetAsideLimits, SetAsideStore};
 
 const REASON_FILE: &str = "vltava-set-aside-reason";
@@ -79,7 +76,7 @@ pub(crate) fn label(item: &Path, reason: SetAsideReason) -> Result<(), StorageEr
 
 /// Creates an item from copies, unless it exists. It is filled under a name that start-up deletes, so a crash leaves
 /// all of it or nothing.
-fn build(
+pub(crate) fn build(
     directory: &Path,
     name: &str,
     id: u128,

@@ -11,9 +11,10 @@ use vltava_types::Offset;
 
 use super::format::{self, Entry};
 use super::{FILE_NAMES, live_files, mount, volume};
+use crate::StorageError;
 use crate::error::{AtPath, none_if_corrupt};
-use crate::segment::{LOG_SUFFIX, file_path};
-use crate::{StorageError, partition_metadata};
+use crate::file::names::{LOG_SUFFIX, file_path};
+use crate::state::partition_metadata;
 
 /// The live entries of a log directory's journal.
 #[derive(Debug, Default)]

@@ -16,9 +16,9 @@ use super::format::{self, End, FIRST_ENTRY_POSITION};
 use super::volume::Volume;
 use super::writer::{MIN_BYTES, Write, Writer};
 use super::{Commit, JournalAppend, live_files};
+use crate::StorageError;
 use crate::error::AtPath;
-use crate::lazy_file::LazyFile;
-use crate::{Flush, StorageError};
+use crate::file::lazy_file::LazyFile;
 
 const MAX_BYTES: u64 = if cfg!(vltava_sim) { 16 << 10 } else { 64 << 20 };
 
@@ -97,21 +97,21 @@ impl JournalFile {
     }
 
     /// Makes all appends durable, or none. Seals the file if they do not fit. `releases` is the journal's count.
-    pub fn commit(&self, flushes: &[Flush], releases: &AtomicU64) -> Result<Commit, StorageError> {
+    pub fn commit(&self, appends: &[impl AsRef<JournalAppend>], releases: &AtomicU64) -> Result<Commit, StorageError> {
         // Checked before taking the lock, which may be held for a long time while a sealed file is recycled.
         if !self.takes_commits() {
             return Ok(Commit::NoSpace);
         }
         let mut open = self.lock();
         let Some(open) = open.as_mut().filter(|_| self.takes_commits()) else { return Ok(Commit::NoSpace) };
-        let needed_size = open.size_for(flushes);
+        let needed_size = open.size_for(appends);
         if open.max_size < needed_size {
             return self.outcome_of(Err(self.full()));
         }
         if let Err(error) = open.writer.grow_to(needed_size) {
             return self.outcome_of(Err(error));
         }
-        let Some(write) = self.prepare(open, flushes, releases) else { return Ok(Commit::Stale) };
+        let Some(write) = self.prepare(open, appends, releases) else { return Ok(Commit::Stale) };
         self.outcome_of(open.writer.write_durably(write))
     }
 
@@ -119,17 +119,17 @@ impl JournalFile {
     pub async fn commit_on(
         &self,
         ring: &mut Ring,
-        flushes: &[Flush],
+        appends: &[impl AsRef<JournalAppend>],
         releases: &AtomicU64,
     ) -> Result<Option<Commit>, StorageError> {
         let (file, mut write) = {
             let mut open = self.open.try_lock();
             let Some(Some(open)) = open.as_deref_mut() else { return Ok(None) };
             let is_free = open.ring.is_none() && self.waiters.load(Ordering::Relaxed) == 0;
-            let is_ready = is_free && self.takes_commits() && open.size_for(flushes) <= open.writer.size;
+            let is_ready = is_free && self.takes_commits() && open.size_for(appends) <= open.writer.size;
             let Some(file) = open.writer.direct.clone().filter(|_| is_ready) else { return Ok(None) };
             open.writer.check_no_write_failed()?;
-            let Some(write) = self.prepare(open, flushes, releases) else { return Ok(Some(Commit::Stale)) };
+            let Some(write) = self.prepare(open, appends, releases) else { return Ok(Some(Commit::Stale)) };
             open.ring = Some(ring.observer());
             (file, write)
         };
@@ -149,15 +149,20 @@ impl JournalFile {
     }
 
     /// Records the logs of the appends, and encodes their entries. `None` if they are stale.
-    fn prepare(&self, open: &mut OpenFile, flushes: &[Flush], releases: &AtomicU64) -> Option<Write> {
+    fn prepare(
+        &self,
+        open: &mut OpenFile,
+        appends: &[impl AsRef<JournalAppend>],
+        releases: &AtomicU64,
+    ) -> Option<Write> {
         // Under this lock, a concurrent release has either made the appends stale already, or will find their log in
         // `logs`.
         let mut logs = self.logs.lock();
         let releases = releases.load(Ordering::SeqCst);
-        if appends(flushes).any(|append| append.releases_seen != releases) {
+        if appends.iter().map(AsRef::as_ref).any(|append| append.releases_seen != releases) {
             return None;
         }
-        for append in appends(flushes) {
+        for append in appends.iter().map(AsRef::as_ref) {
             let segments = logs.entry(Arc::clone(&append.log)).or_insert_with(|| {
                 open.reserved_bytes += format::cancel_bytes(&append.log);
                 Segments::new()
@@ -166,8 +171,10 @@ impl JournalFile {
             segments.entry(segment.base_offset).or_default().get_or_insert_with(|| Arc::clone(segment.file()));
         }
         drop(logs);
-        let write =
-            open.writer.encode(appends(flushes), appends(flushes).map(format::append_bytes).sum::<u64>() as usize);
+        let write = open.writer.encode(
+            appends.iter().map(AsRef::as_ref),
+            appends.iter().map(AsRef::as_ref).map(format::append_bytes).sum::<u64>() as usize,
+        );
         self.used_percent.store((open.writer.position * 100 / open.max_size) as u8, Ordering::Relaxed);
         Some(write)
     }
@@ -334,9 +341,9 @@ impl OpenFile {
     }
 
     /// The size that the file needs for these appends, if all their logs are new to it.
-    fn size_for(&self, flushes: &[Flush]) -> u64 {
+    fn size_for(&self, appends: &[impl AsRef<JournalAppend>]) -> u64 {
         let bytes = |append: &JournalAppend| format::append_bytes(append) + format::cancel_bytes(&append.log);
-        self.writer.position + self.reserved_bytes + appends(flushes).map(bytes).sum::<u64>()
+        self.writer.position + self.reserved_bytes + appends.iter().map(AsRef::as_ref).map(bytes).sum::<u64>()
     }
 }
 
@@ -351,8 +358,4 @@ impl Drop for RingWrite<'_> {
         }
         self.file.write_ended.notify_all();
     }
-}
-
-fn appends(flushes: &[Flush]) -> impl Iterator<Item = &JournalAppend> {
-    flushes.iter().map(|flush| flush.journaled.as_ref().expect("the flush is journaled"))
 }

@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 use vltava_host::fs;
 
 use super::JournalContents;
-use crate::{StorageError, checked_file};
+use crate::StorageError;
+use crate::file::checked_file;
 
 const FILE_NAME: &str = "vltava-mount-point";
 

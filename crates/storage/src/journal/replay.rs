@@ -8,12 +8,11 @@ use super::contents::{JournalContents, is_log_of, runs, share_segment};
 use super::format::{self, Entry};
 use super::target::Target;
 use super::{FILE_NAMES, Journal, live_files, mount, sync_together, volume};
-use crate::error::AtPath;
-use crate::lazy_file::LazyFile;
-use crate::log::ignore_if_full;
-use crate::log_dir::{DELETE_SUFFIX, name_of, parse_unique_name};
-use crate::segment::remove_if_present;
-use crate::tail::RESERVE_FILE;
+use crate::error::{AtPath, ignore_if_full};
+use crate::file::lazy_file::LazyFile;
+use crate::file::names::{DELETE_SUFFIX, name_of, parse_unique_name};
+use crate::file::remove_if_present;
+use crate::file::tail::RESERVE_FILE;
 use crate::{OffsetCheckpoint, PartitionName, SetAsideReason, StorageError, set_aside, set_aside_bytes};
 
 impl Journal {

@@ -16,10 +16,10 @@ use vltava_types::Offset;
 use super::format::Entry;
 use crate::StorageError;
 use crate::error::{AtPath, none_if_corrupt};
-use crate::index::OffsetIndex;
-use crate::lazy_file::LazyFile;
-use crate::scan::Scan;
-use crate::segment::{LOG_SUFFIX, OFFSET_INDEX_SUFFIX, file_path};
+use crate::file::lazy_file::LazyFile;
+use crate::file::names::{LOG_SUFFIX, OFFSET_INDEX_SUFFIX, file_path};
+use crate::segment::index::OffsetIndex;
+use crate::segment::scan::Scan;
 
 pub(super) struct Target {
     file: LazyFile,

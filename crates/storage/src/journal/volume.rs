@@ -21,7 +21,8 @@ use super::contents::is_in_segment;
 use super::writer::Writer;
 use super::{FILE_NAMES, format, mount};
 use crate::error::AtPath;
-use crate::log_dir::{LOCK_FILE, Lock, name_of, strip_unique_suffix};
+use crate::file::lock::{LOCK_FILE, Lock};
+use crate::file::names::{name_of, strip_unique_suffix};
 use crate::{SetAsideReason, StorageError, set_aside_bytes};
 
 const SUFFIX: &str = "-journal";

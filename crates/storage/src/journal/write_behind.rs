@@ -14,11 +14,11 @@ use vltava_host::direct_io::BLOCK_BYTES;
 use vltava_host::{fs, task};
 
 use crate::StorageError;
-use crate::lazy_file::LazyFile;
-use crate::log::ignore_if_full;
-use crate::pacer::pause;
+use crate::error::ignore_if_full;
+use crate::file::lazy_file::LazyFile;
+use crate::file::pacer::pause;
+use crate::file::tail::Budget;
 use crate::segment::Segment;
-use crate::tail::Budget;
 
 /// A segment is written each time small appends have added this much. Its writeback starts too: otherwise a
 /// checkpoint would send a whole journal's worth of data to the disk at once, and commits would queue behind it.

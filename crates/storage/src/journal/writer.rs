@@ -16,7 +16,7 @@ use super::JournalAppend;
 use super::format::{self, FIRST_ENTRY_POSITION};
 use crate::StorageError;
 use crate::error::AtPath;
-use crate::lazy_file::LazyFile;
+use crate::file::lazy_file::LazyFile;
 
 /// The file's first size, and the most zeros in one write.
 pub(super) const MIN_BYTES: u64 = if cfg!(vltava_sim) { 2 << 10 } else { 1 << 20 };

@@ -11,9 +11,9 @@ use vltava_types::{LeaderEpoch, Offset, TimestampMs};
 use super::checksums::checksum_of;
 use super::{Log, roll_back};
 use crate::StorageError;
-use crate::index::WriteMode;
+use crate::file::tail::Chunk;
 use crate::segment::Segment;
-use crate::tail::Chunk;
+use crate::segment::index::WriteMode;
 
 /// Positions are 32-bit signed in Kafka's index files.
 const MAX_SEGMENT_BYTES: u32 = i32::MAX as u32;

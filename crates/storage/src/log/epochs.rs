@@ -8,8 +8,8 @@ use vltava_types::{LeaderEpoch, Offset};
 
 use super::{Log, UnflushedFile};
 use crate::StorageError;
-use crate::epoch_checkpoint::EpochsVersion;
-use crate::log_dir::StartEpoch;
+use crate::state::epoch_checkpoint::EpochsVersion;
+use crate::state::start_epochs::StartEpoch;
 
 impl Log {
     /// False if only the header of the last batch has its epoch, which may therefore be corrupt.

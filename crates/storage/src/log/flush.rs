@@ -1,15 +1,117 @@
 //! Flushes a log, and prepares the checkpoints of its offsets.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
+use vltava_host::fs;
 use vltava_types::Offset;
 
-use super::{Log, ignore_if_full};
-use crate::flusher::SYNC_BYTES;
-use crate::lazy_file::LazyFile;
+use super::Log;
+use super::deletion_guard::DeletionGuard;
+use crate::error::{AtPath, ignore_if_full};
+use crate::file::lazy_file::LazyFile;
+use crate::file::pacer::SYNC_BYTES;
+use crate::journal::JournalAppend;
 use crate::segment::Segment;
-use crate::{Flush, LogCheckpoint, PacedJob, Pacer, StorageError};
+use crate::state::epoch_checkpoint::{EpochCheckpoint, EpochsVersion};
+use crate::{Commit, Journal, LogCheckpoint, PacedJob, Pacer, StorageError};
+
+/// The syncs that make a log durable below [`Flush::up_to`]. The owner takes it under the log's lock with
+/// [`crate::Log::begin_flush`], runs it without the lock, and passes it to [`crate::Log::end_flush`].
+#[derive(Debug)]
+pub struct Flush {
+    /// Exclusive.
+    pub(crate) up_to: Offset,
+    /// The log's truncation count when the flush began. If the count has changed, the flush's result is ignored.
+    pub(crate) truncations: u64,
+    pub(crate) deletion_guard: DeletionGuard,
+    pub(crate) files: SmallVec<[Arc<LazyFile>; 1]>,
+    /// The log's directory, if its entries have changed. A new file survives a crash only if its directory is synced
+    /// too.
+    pub(crate) directory: Option<PathBuf>,
+    pub(crate) directory_version: u64,
+    pub(crate) epochs: Option<(Arc<EpochCheckpoint>, EpochsVersion)>,
+    /// What the journal can commit instead of a sync of `files`.
+    pub(crate) journaled: Option<JournalAppend>,
+    /// The journal tail's reset count when the flush began, if the flush covers the active segment.
+    pub(crate) tail_resets: Option<u64>,
+    /// Whether acknowledgements wait for the log's flushes.
+    pub(crate) is_awaited: bool,
+}
+
+impl Flush {
+    /// The end of what this flush makes durable, exclusive.
+    #[must_use]
+    pub const fn up_to(&self) -> Offset {
+        self.up_to
+    }
+
+    /// Whether [`Journal::commit`] can be used instead of [`Flush::run`].
+    #[must_use]
+    pub const fn is_journaled(&self) -> bool {
+        self.journaled.is_some()
+    }
+
+    /// The bytes that a commit would take. Zero unless the flush is journaled.
+    pub(crate) fn journaled_bytes(&self) -> usize {
+        self.journaled.as_ref().map_or(0, |append| (append.positions().end - append.positions().start) as usize)
+    }
+
+    /// A commit writes no epoch checkpoint. Until that is written, recovery reads the epochs from the batches.
+    pub(crate) fn on_commit(flushes: &mut [Self], commit: Commit) {
+        if commit == Commit::Durable {
+            flushes.iter_mut().for_each(|flush| flush.epochs = None);
+        }
+    }
+
+    /// Writes the epoch checkpoint without syncing it, for a caller that syncs the whole file system afterwards.
+    pub(crate) fn write_epochs_unflushed(&self) -> Result<(), StorageError> {
+        self.epochs.as_ref().map_or(Ok(()), |(checkpoint, epochs)| checkpoint.write_unflushed(epochs))
+    }
+
+    /// Blocks until everything is on disk. Does nothing if the log has been deleted.
+    ///
+    /// An error means that the log directory has failed, and the flush must never be retried. The exception is
+    /// [`StorageError::is_full`]: no sync has failed, but a checkpoint could not be written or a file could not be
+    /// opened.
+    pub fn run(&self) -> Result<(), StorageError> {
+        self.deletion_guard.unless_deleted(|| self.write()).unwrap_or(Ok(()))
+    }
+
+    fn write(&self) -> Result<(), StorageError> {
+        for file in &self.files {
+            file.sync_data()?;
+        }
+        if let Some(directory) = &self.directory {
+            fs::sync_dir(directory).at(directory)?;
+        }
+        if let Some((checkpoint, epochs)) = &self.epochs {
+            checkpoint.write(epochs)?;
+        }
+        Ok(())
+    }
+}
+
+impl AsRef<JournalAppend> for Flush {
+    fn as_ref(&self) -> &JournalAppend {
+        self.journaled.as_ref().expect("the flush is journaled")
+    }
+}
+
+impl Journal {
+    /// Makes the appends of `flushes` durable with one write and one sync. All must be [`Flush::is_journaled`]. After
+    /// [`Commit::Durable`], pass each to [`Log::end_flush`]. An error means that the log directory has failed.
+    pub fn commit(&self, flushes: &mut [Flush]) -> Result<Commit, StorageError> {
+        self.commit_appends(flushes).inspect(|commit| Flush::on_commit(flushes, *commit))
+    }
+
+    /// Like [`Journal::commit`], in the spare file, so that it need not wait for a commit in flight. Returns
+    /// [`Commit::Stale`] if that file does not take the appends.
+    pub fn commit_beside(&self, flushes: &mut [Flush]) -> Result<Commit, StorageError> {
+        self.commit_to_spare(flushes).inspect(|commit| Flush::on_commit(flushes, *commit))
+    }
+}
 
 /// A recovery point that is to be checkpointed: see [`crate::LogDir::checkpoint_recovery_points`].
 #[derive(Debug)]

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use vltava_types::Offset;
 
 use super::Log;
-use crate::index::WriteMode;
+use crate::file::tail::Chunk;
 use crate::journal::{Journal, JournalAppend, MAX_LOG_BYTES};
 use crate::segment::Segment;
-use crate::tail::Chunk;
+use crate::segment::index::WriteMode;
 use crate::{PartitionName, RecentRecords, StorageError};
 
 /// The appends of a log that wait for a commit.

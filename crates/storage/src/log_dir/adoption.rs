@@ -11,7 +11,10 @@ use vltava_types::{LeaderEpoch, TopicId};
 
 use super::{Entry, LoadedLog, LogDir};
 use crate::error::{AtPath, none_if_corrupt};
-use crate::{Log, LogConfig, PartitionName, StorageError, checked_file, partition_metadata, segment_list};
+use crate::file::checked_file;
+use crate::log::segment_list;
+use crate::state::partition_metadata;
+use crate::{Log, LogConfig, PartitionName, StorageError};
 
 /// In a partition's directory: the topic id that an operator asks for.
 const REQUEST_FILE: &str = "vltava-adopt";

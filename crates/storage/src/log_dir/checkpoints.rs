@@ -11,7 +11,8 @@ use std::sync::Arc;
 use vltava_types::Offset;
 
 use super::LogDir;
-use crate::log::{LogOptions, RecoveryCheckpoint, RecoveryPoints, ignore_if_full};
+use crate::error::ignore_if_full;
+use crate::log::{LogOptions, RecoveryCheckpoint, RecoveryPoints};
 use crate::{CleanedUpTo, LogCheckpoint, PartitionName, StorageError};
 
 impl LogDir {

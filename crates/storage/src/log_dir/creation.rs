@@ -11,8 +11,9 @@ use vltava_types::TopicId;
 
 use super::{LogDir, free_name};
 use crate::error::AtPath;
-use crate::lazy_file::LazyFile;
-use crate::{Log, LogConfig, LogOptions, PartitionName, StorageError, partition_metadata};
+use crate::file::lazy_file::LazyFile;
+use crate::state::partition_metadata;
+use crate::{Log, LogConfig, LogOptions, PartitionName, StorageError};
 
 /// A new log that is not durable yet.
 #[derive(Debug)]

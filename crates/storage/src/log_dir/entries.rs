@@ -3,14 +3,15 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use vltava_host::{fs, random};
-use vltava_types::{Offset, Uuid};
+use vltava_host::fs;
 
-use super::{DELETE_SUFFIX, STRAY_SUFFIX};
+use super::relocation::future_of;
 use crate::error::{AtPath, none_if_corrupt};
-use crate::relocation::future_of;
-use crate::segment::LOG_SUFFIX;
-use crate::{METADATA_TOPIC_DIRECTORY, PartitionName, StorageError, partition_metadata};
+use crate::file::names::{
+    DELETE_SUFFIX, LOG_SUFFIX, STRAY_SUFFIX, is_log_file, parse_unique_name, strip_unique_suffix,
+};
+use crate::state::partition_metadata;
+use crate::{METADATA_TOPIC_DIRECTORY, PartitionName, StorageError};
 
 /// What an entry of a log directory is.
 #[derive(Debug, PartialEq, Eq)]
@@ -48,7 +49,7 @@ impl Entry {
         }
         Ok(if name == METADATA_TOPIC_DIRECTORY {
             Self::MetadataLog
-        } else if name.starts_with(crate::import::ORIGINALS) && partition.is_none() && !name.contains('.') {
+        } else if name.starts_with(crate::file::import_stage::ORIGINALS) && partition.is_none() && !name.contains('.') {
             Self::KafkaOriginals
         } else if let Some(partition) = partition {
             Self::by_contents(path, partition)?
@@ -79,63 +80,4 @@ impl Entry {
         }
         Ok(entry)
     }
-}
-
-/// Whether the broker creates files of this name in a partition's directory, temporary ones included.
-#[must_use]
-pub fn is_log_file(name: &str) -> bool {
-    const TEMPORARY: [&str; 4] = [".tmp", ".deleted", ".cleaned", ".swap"];
-    const PER_SEGMENT: [&str; 5] = ["log", "index", "timeindex", "txnindex", "snapshot"];
-    const PER_LOG: [&str; 7] = [
-        "vltava-adopt",
-        "partition.metadata",
-        "leader-epoch-checkpoint",
-        "vltava-begins-anew",
-        "vltava-replaces",
-        "vltava-stays",
-        "vltava-txnindex-checksums",
-    ];
-    let name = TEMPORARY.iter().fold(name, |name, suffix| name.strip_suffix(suffix).unwrap_or(name));
-    let is_offset = |stem: &str| stem.len() == 20 && stem.bytes().all(|byte| byte.is_ascii_digit());
-    PER_LOG.contains(&name)
-        || crate::segment_list::owner(name).is_some()
-        || name.split_once('.').is_some_and(|(stem, kind)| is_offset(stem) && PER_SEGMENT.contains(&kind))
-}
-
-/// The name of one of the broker's files in a partition's directory, split at its first dot.
-pub(crate) fn split_log_file(path: &Path) -> Option<(&str, &str)> {
-    path.file_name()?.to_str().filter(|name| is_log_file(name))?.split_once('.')
-}
-
-/// The offset and the suffix of a log's file that is named after an offset.
-pub(crate) fn numbered_file(path: &Path) -> Option<(Offset, &str)> {
-    let (stem, suffix) = split_log_file(path)?;
-    Some((Offset(stem.parse().ok()?), suffix))
-}
-
-/// `<topic>-<partition>.<32 hexadecimal digits><suffix>`, as in Kafka. A long topic name is shortened to fit.
-pub(crate) fn unique_name(name: &str, suffix: &str) -> String {
-    name_with_id(name, u128::from_be_bytes(Uuid::from_random(random::bytes()).0), suffix)
-}
-
-/// [`unique_name`] with a given id.
-pub(crate) fn name_with_id(name: &str, id: u128, suffix: &str) -> String {
-    let name = name.parse().map_or_else(|_| name.to_owned(), |name: PartitionName| name.shortened().to_string());
-    format!("{name}.{id:032x}{suffix}")
-}
-
-pub(crate) fn name_of(directory: &Path) -> &str {
-    directory.file_name().and_then(|name| name.to_str()).unwrap_or_default()
-}
-
-/// The partition in a name made by [`unique_name`].
-pub(crate) fn parse_unique_name(name: &str, suffix: &str) -> Option<PartitionName> {
-    strip_unique_suffix(name, suffix)?.parse().ok()
-}
-
-/// The name that was passed to [`unique_name`].
-pub(crate) fn strip_unique_suffix<'a>(name: &'a str, suffix: &str) -> Option<&'a str> {
-    let (original, id) = name.strip_suffix(suffix)?.rsplit_once('.')?;
-    let is_id = id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
-    is_id.then_some(original)
 }

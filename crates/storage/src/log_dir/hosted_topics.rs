@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use vltava_types::{IncarnationId, MetadataOffset, PartitionIndex, TopicId, TopicPartition};
 
 use super::LogDir;
-use crate::{StorageError, checked_file};
+use crate::StorageError;
+use crate::file::checked_file;
 
 /// The metadata offset and its last change, then one topic id per line. With a last change, the partitions follow each id.
 const FILE_NAME: &str = "vltava-hosted-topics";

@@ -8,7 +8,7 @@
 //!    of the log.
 //! 3. Sync the directory. This makes the removal of the journal durable before recovery changes a segment.
 //! 4. Remove the leftovers of interrupted creations, deletions and moves.
-//! 5. Recover each log, on several threads (see [`crate::recovery`]).
+//! 5. Recover each log, on several threads (see [`crate::log::recovery`]).
 //! 6. Flush the recovered logs. After a process crash, what recovery read may have been only in the page cache.
 //! 7. Record which logs are possibly incomplete, and write the flushed marker.
 
@@ -19,12 +19,12 @@ use parking_lot::Mutex;
 use vltava_host::{fs, task};
 use vltava_types::{LeaderEpoch, Offset};
 
+use super::relocation::{self, DuplicateLog};
 use super::{Entry, FAILED_FILE, LogDir};
 use crate::error::AtPath;
+use crate::file::names::LOG_SUFFIX;
 use crate::log::LogOptions;
-use crate::recovery::drop_caches;
-use crate::relocation::{self, DuplicateLog};
-use crate::segment::LOG_SUFFIX;
+use crate::log::recovery::drop_caches;
 use crate::{Flush, Log, LogConfig, PartitionName, RecoveryReport, StorageError};
 
 /// A log that was found at start-up.

@@ -15,9 +15,10 @@ use std::sync::Arc;
 use vltava_host::fs;
 use vltava_types::TimestampMs;
 
-use super::{DELETE_SUFFIX, LogDir, STRAY_SUFFIX, name_of, unique_name};
+use super::LogDir;
 use crate::error::AtPath;
-use crate::lazy_file::LazyFile;
+use crate::file::lazy_file::LazyFile;
+use crate::file::names::{DELETE_SUFFIX, STRAY_SUFFIX, name_of, unique_name};
 use crate::segment::Segment;
 use crate::{Log, PartitionName, SetAsideReason, StorageError, set_aside};
 

@@ -6,10 +6,12 @@ use vltava_host::fs;
 use vltava_types::{LeaderEpoch, TopicId};
 
 use super::incomplete_logs::{FLUSHED_MARKER_FILE, mark_metadata_replaced};
-use super::{CLEAN_SHUTDOWN_FILE, Entry, Lock, read_meta_properties};
-use crate::epoch_checkpoint::EpochCheckpoint;
+use super::{CLEAN_SHUTDOWN_FILE, Entry, read_meta_properties};
 use crate::error::{AtPath, none_if_corrupt};
-use crate::{MetaProperties, PartitionName, StorageError, partition_metadata};
+use crate::file::lock::Lock;
+use crate::state::epoch_checkpoint::EpochCheckpoint;
+use crate::state::partition_metadata;
+use crate::{MetaProperties, PartitionName, StorageError};
 
 /// An existing directory of `log.dirs` or `metadata.log.dir`. Its node cannot start while this value lives.
 #[derive(Debug)]

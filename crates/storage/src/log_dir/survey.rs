@@ -9,8 +9,9 @@ use vltava_types::DirectoryId;
 
 use super::Entry;
 use crate::error::AtPath;
-use crate::import::Stage;
-use crate::{METADATA_TOPIC_DIRECTORY, MetaProperties, StorageError, meta_properties};
+use crate::file::import_stage::Stage;
+use crate::state::meta_properties;
+use crate::{METADATA_TOPIC_DIRECTORY, MetaProperties, StorageError};
 
 /// What a directory of `log.dirs` or `metadata.log.dir` holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

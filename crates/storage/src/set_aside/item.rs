@@ -9,8 +9,9 @@ use vltava_types::TopicId;
 
 use super::{REASON_FILE, SetAsideReason};
 use crate::error::AtPath;
-use crate::log_dir::{STRAY_SUFFIX, name_of, strip_unique_suffix};
-use crate::{PartitionName, StorageError, partition_metadata};
+use crate::file::names::{STRAY_SUFFIX, name_of, strip_unique_suffix};
+use crate::state::partition_metadata;
+use crate::{PartitionName, StorageError};
 
 /// Ends the search for an item's files, which an operator may have nested.
 const MAX_DEPTH: usize = 4;

@@ -12,10 +12,10 @@ use vltava_host::fs;
 
 use super::item::is_item;
 use super::{SetAsideItem, SetAsideReason};
-use crate::error::AtPath;
-use crate::log::ignore_if_full;
-use crate::log_dir::name_of;
-use crate::{StorageError, checked_file};
+use crate::StorageError;
+use crate::error::{AtPath, ignore_if_full};
+use crate::file::checked_file;
+use crate::file::names::name_of;
 
 /// A line for each item: its age in milliseconds, whether it was replaced, and its name.
 const AGES_FILE: &str = "vltava-set-aside-ages";

@@ -13,7 +13,10 @@ type ItemPath = Vec<String>;
 fn the_brokers_request_handlers_and_share_partitions_have_no_import_cycle() {
     let broker = Crate::read("broker");
     for parent in ["api", "shares"] {
-        let child = |path: &ItemPath| path.get(..2).filter(|start| start[0] == parent).map(<[String]>::to_vec);
+        let child = |path: &ItemPath| {
+            let is_in_folder = ["configs", "extensions", "request"].contains(&path.get(1)?.as_str());
+            path.get(..2 + usize::from(is_in_folder)).filter(|start| start[0] == parent).map(<[String]>::to_vec)
+        };
         let edges = broker.uses().filter_map(|(module, used)| Some((child(module)?, child(used)?)));
         assert_no_cycle(parent, edges);
     }
@@ -26,6 +29,23 @@ fn the_files_of_connect_have_no_import_cycle() {
         let source = Crate::read(name);
         assert_no_cycle(name, source.uses().filter_map(|(module, used)| Some((module.clone(), source.definer(used)?))));
     }
+}
+
+/// An item counts for the folder that defines it, also if it is imported from the crate's root.
+#[test]
+fn each_folder_of_storage_uses_only_those_below_it() {
+    const BOTTOM_UP: [&str; 10] =
+        ["error", "file", "state", "segment", "set_aside", "journal", "log", "log_dir", "offline", "compat"];
+    let layer = |module: &ItemPath| match module.first() {
+        Some(folder) => BOTTOM_UP.iter().position(|name| name == folder).expect("each folder has a layer"),
+        None => BOTTOM_UP.len(),
+    };
+    let storage = Crate::read("storage");
+    let edges: BTreeSet<_> = storage.uses().filter_map(|(from, used)| Some((from, storage.definer(used)?))).collect();
+    assert!(edges.iter().any(|(from, to)| layer(to) < layer(from)), "found no import in storage");
+    let upward = edges.iter().filter(|(from, to)| layer(from) < layer(to));
+    let lines: Vec<_> = upward.map(|(from, to)| format!("{} uses {}", from.join("::"), to.join("::"))).collect();
+    assert!(lines.is_empty(), "these modules of storage use a higher layer:\n{}", lines.join("\n"));
 }
 
 fn assert_no_cycle(place: &str, edges: impl Iterator<Item = (ItemPath, ItemPath)>) {

@@ -3,18 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use crate::workspace;
+use crate::workspace::{self, files};
 
 type Layers = BTreeMap<String, BTreeSet<String>>;
 
 fn folder(package: &str) -> &str {
     package.strip_prefix("vltava-").unwrap_or(package)
-}
-
-/// All files below a folder.
-fn files(path: &Path) -> Vec<PathBuf> {
-    let Ok(entries) = path.read_dir() else { return vec![path.to_owned()] };
-    entries.flat_map(|entry| files(&entry.expect("an entry").path())).collect()
 }
 
 /// What the table allows, by crate folder.

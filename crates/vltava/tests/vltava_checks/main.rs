@@ -2,6 +2,7 @@
 
 mod imports;
 mod layers;
+mod log_targets;
 mod metrics;
 mod rules;
 mod stopping;

@@ -1,6 +1,6 @@
 //! The workspace that the checks read.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 pub fn root() -> &'static Path {
@@ -16,4 +16,10 @@ pub fn metadata() -> serde_json::Value {
         .expect("cargo runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     serde_json::from_slice(&output.stdout).expect("cargo prints JSON")
+}
+
+/// All files below a folder.
+pub fn files(path: &Path) -> Vec<PathBuf> {
+    let Ok(entries) = path.read_dir() else { return vec![path.to_owned()] };
+    entries.flat_map(|entry| files(&entry.expect("an entry").path())).collect()
 }

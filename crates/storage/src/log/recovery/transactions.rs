@@ -1,0 +1,54 @@
+//! Restores the aborted transactions of a log's segments.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use vltava_types::Offset;
+
+use super::producers::{LoadedProducers, load_producers};
+use crate::StorageError;
+use crate::error::ignore_if_full;
+use crate::segment::Segment;
+use crate::segment::transaction_index::{TransactionIndexFiles, entries_of};
+
+const LOG_TARGET: &str = "vltava_storage::recovery::transactions";
+
+/// Combines the transaction indexes at `base_offsets` with the aborts that the producer replay in `loaded` found. If
+/// the indexes do not match their checksums, replays the whole log and adds any corruption that it finds to `loaded`.
+pub(super) fn load_aborted(
+    directory: &Path,
+    base_offsets: &BTreeSet<Offset>,
+    segments: &[Arc<Segment>],
+    offsets: Range<Offset>,
+    loaded: &mut LoadedProducers,
+) -> Result<TransactionIndexFiles, StorageError> {
+    let (mut files, stored) = TransactionIndexFiles::read(directory, base_offsets)?;
+    let is_rebuilt = stored.is_none();
+    let entries = if let Some(mut stored) = stored {
+        stored.retain(|entry| entry.last_offset < loaded.replayed_from);
+        stored.append(&mut loaded.aborted);
+        stored
+    } else {
+        tracing::warn!(
+            target: LOG_TARGET,
+            log = %directory.display(),
+            "rebuilding transaction indexes that do not match their checksums"
+        );
+        let end = segments.last().expect("a log has a segment").size();
+        let replayed = load_producers(directory, &mut BTreeSet::new(), segments, end, offsets)?;
+        loaded.corrupt_from = replayed.corrupt_from.or(loaded.corrupt_from);
+        replayed.aborted
+    };
+    for entry in entries {
+        let after = segments.partition_point(|segment| segment.base_offset <= entry.last_offset);
+        if let Some(segment) = segments[..after].last() {
+            segment.aborted.write().push(entry);
+        }
+    }
+    if is_rebuilt {
+        ignore_if_full(files.write(directory, &entries_of(segments)))?;
+    }
+    Ok(files)
+}

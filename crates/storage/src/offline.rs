@@ -1,0 +1,5 @@
+//! Work on directories that no broker has open.
+
+pub mod import;
+pub(crate) mod inspection;
+pub(crate) mod salvage;
