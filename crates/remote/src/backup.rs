@@ -6,6 +6,7 @@
 
 pub(crate) mod coordinator;
 mod copy;
+mod error;
 mod expiry;
 pub(crate) mod participant;
 mod plan;
@@ -27,6 +28,7 @@ use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, PartitionIndex, TopicId};
 use crate::RemoteStorage;
 use crate::node::Node;
 use crate::status::Job;
+use error::StepError;
 
 const ENABLE: &str = "vltava.backup.enable";
 const EXCLUDE: &str = "vltava.backup.exclude";
@@ -67,11 +69,12 @@ impl Host for NoHost {
 impl RemoteStorage {
     /// Takes one step of another broker's backup point.
     pub async fn backup_step(&self, step: &[u8]) -> Bytes {
-        let reply = async {
-            let inbox = &self.running.as_ref().map_err(String::clone)?.backup_inbox;
-            inbox.ask(vltava_json::from_slice(step).map_err(|_| "the step is from a newer release")?).await
+        let reply = match (&self.running, vltava_json::from_slice(step)) {
+            (Ok(running), Ok(request)) => running.backup_inbox.ask(request).await.map_err(|error| error.to_string()),
+            (Ok(_), Err(_)) => Err(StepError::UnknownStep.to_string()),
+            (Err(error), _) => Err(error.to_string()),
         };
-        vltava_admin_messages::rpc::to_json(&reply.await)
+        vltava_admin_messages::rpc::to_json(&reply)
     }
 
     pub(crate) fn backup_status(&self) -> BackupStatus {
@@ -85,7 +88,7 @@ impl RemoteStorage {
                 && age_ms.is_none_or(|age| Duration::from_millis(age).saturating_sub(OVERDUE_MARGIN) > limit),
             problem: match &self.running {
                 Ok(_) => node.problems.get(Job::Backup),
-                Err(reason) => is_enabled.then(|| reason.clone()),
+                Err(reason) => is_enabled.then(|| reason.to_string()),
             },
             expiry_problem: node.problems.get(Job::BackupExpiry),
             restore_problem: crate::restore::refill::problem(node),

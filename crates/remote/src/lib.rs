@@ -50,8 +50,7 @@ use store::Store;
 /// One broker's tiered storage. Dropping it ends its tasks.
 pub struct RemoteStorage {
     node: Arc<Node>,
-    /// The error says why this broker has no object store.
-    running: Result<Running, String>,
+    running: Result<Running, StartError>,
 }
 
 struct Running {
@@ -62,6 +61,17 @@ struct Running {
     /// For restores.
     points: Arc<backup::point::Cache>,
     _tasks: Isolated,
+}
+
+/// Why this broker has no object store.
+#[derive(Debug, thiserror::Error)]
+enum StartError {
+    #[error("remote.log.storage.system.enable is not true on this broker")]
+    Disabled,
+    #[error(transparent)]
+    Connect(#[from] store::ConnectError),
+    #[error("cannot start the threads of tiered storage: {0}")]
+    Threads(std::io::Error),
 }
 
 impl RemoteStorage {
@@ -86,22 +96,17 @@ impl RemoteStorage {
         host: Arc<dyn Host>,
     ) -> Self {
         let node = Arc::new(Node::new(config, controller, replicas));
-        let running = match store::open(&node.config) {
-            Ok(Some(store)) => run(&node, store, coordinators, host),
-            Ok(None) => Err("remote.log.storage.system.enable is not true on this broker".to_owned()),
-            Err(error) => Err(error),
-        };
+        let running = run(&node, coordinators, host);
         Self { node, running }
     }
 }
 
 /// The tasks have their own threads, so that checksums and TLS delay no request.
-fn run(
-    node: &Arc<Node>,
-    store: Arc<dyn Store>,
-    coordinators: Arc<dyn Coordinators>,
-    host: Arc<dyn Host>,
-) -> Result<Running, String> {
+fn run(node: &Arc<Node>, coordinators: Arc<dyn Coordinators>, host: Arc<dyn Host>) -> Result<Running, StartError> {
+    if !store::is_enabled(&node.config) {
+        return Err(StartError::Disabled);
+    }
+    let store = store::connect(&node.config)?;
     let store: Arc<dyn Store> = Arc::new(store::Metered::new(store, Arc::clone(&node.counters)));
     let (reader, downloads) = Reader::new(node, &store);
     node.replicas.set_remote_reader(Arc::<Reader>::downgrade(&reader));
@@ -136,12 +141,5 @@ fn run(
     // With few cores, handing each piece of a download to a second thread costs more than it gains.
     let threads = if std::thread::available_parallelism().map_or(1, usize::from) < 4 { 1 } else { 2 };
     let tasks = task::spawn_isolated("remote", threads, task::critical("tiered storage", tasks));
-    Ok(Running {
-        reader,
-        store,
-        coordinators,
-        backup_inbox,
-        points,
-        _tasks: tasks.map_err(|error| format!("cannot start the threads of tiered storage: {error}"))?,
-    })
+    Ok(Running { reader, store, coordinators, backup_inbox, points, _tasks: tasks.map_err(StartError::Threads)? })
 }

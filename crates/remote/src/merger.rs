@@ -23,7 +23,7 @@ use crate::node::Node;
 use crate::plan::merges::{self, Limits};
 use crate::status::Job;
 use crate::store::{Store, StoreError, retry_if_corrupt};
-use crate::uploader::{MAX_SEGMENT_BYTES, Upload, Uploader};
+use crate::uploader::{MAX_SEGMENT_BYTES, Outcome, Upload, UploadError, Uploader};
 use joining::Joiner;
 
 const CONCURRENT_DOWNLOADS: usize = 8;
@@ -35,6 +35,16 @@ struct Merge {
     name: PartitionName,
     leader: RemoteLeader,
     parts: Vec<RemoteSegment>,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum MergeError {
+    #[error("their manifests contradict the metadata")]
+    ManifestMismatch,
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Upload(#[from] UploadError),
 }
 
 /// One merge runs at a time, which leaves half of the memory to the uploads.
@@ -61,7 +71,7 @@ pub async fn run(node: &Node, store: &dyn Store, uploader: &Uploader<'_>) {
         });
         for merge in due.await {
             let (id, result) = (merge.leader.partition, merge.run(node, store, uploader).await);
-            has_merged |= result == Ok(true);
+            has_merged |= matches!(result, Ok(Outcome::Recorded));
             failed_at.extend(result.is_err().then(|| ((id, merge.parts[0].id), Stopwatch::start())));
             let problem = result.err().map(|error| format!("cannot merge segments of {}: {error}", merge.name));
             node.problems.report(Job::Merge(id), problem);
@@ -71,29 +81,28 @@ pub async fn run(node: &Node, store: &dyn Store, uploader: &Uploader<'_>) {
 }
 
 impl Merge {
-    /// Returns whether the merge was recorded.
-    async fn run(&self, node: &Node, store: &dyn Store, uploader: &Uploader<'_>) -> Result<bool, String> {
+    async fn run(&self, node: &Node, store: &dyn Store, uploader: &Uploader<'_>) -> Result<Outcome, MergeError> {
         let (leader, image) = (self.leader, node.image());
         let is_led = image.partition(leader.partition.topic_id, leader.partition.partition).map(|it| it.leader_epoch);
         let is_current = is_led == Some(leader.leader_epoch)
             && image.remote.logs.get(&leader.partition).is_some_and(|log| log.contains(self.parts[0].id));
-        let Some(store_id) = node.store_id().filter(|_| is_current) else { return Ok(false) };
+        let Some(store_id) = node.store_id().filter(|_| is_current) else { return Ok(Outcome::Skipped) };
         let directory = layout::partition_directory(store_id, &self.name, leader.generation);
         let _memory = uploader.reserve(self.parts.iter().map(|part| part.size_bytes).sum()).await;
         let keys = Vec::from_iter(self.parts.iter().map(|part| SegmentKeys::new(&directory, part.id)));
         let mut parts = stream::iter(keys).map(|keys| download(store, keys)).buffered(CONCURRENT_DOWNLOADS);
         let mut joiner = Joiner::default();
         while let Some(part) = parts.next().await {
-            joiner.add(part.map_err(|error| error.to_string())?);
+            joiner.add(part?);
         }
         // A restore finds the history by the epochs of the first uploads.
         let (upload, last) = (joiner.finish(), self.parts[self.parts.len() - 1].id);
         let segment = upload.manifest.segment(last.leader_epoch, random::u64() as u32);
         if (segment.id.base_offset, segment.id.end_offset) != (self.parts[0].id.base_offset, last.end_offset) {
-            return Err("their manifests contradict the metadata".to_owned());
+            return Err(MergeError::ManifestMismatch);
         }
         let change = |store_id| RemoteChange::Merge { leader, store_id, segment };
-        uploader.store(&self.name, leader, segment.id, upload, change).await
+        Ok(uploader.store(&self.name, leader, segment.id, upload, change).await?)
     }
 }
 

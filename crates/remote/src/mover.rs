@@ -13,7 +13,7 @@ use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::remote::{RemoteChange, RemoteLeader};
 use vltava_metadata::remote::{RemoteSegment, SegmentId, StoreId};
 use vltava_replica::partition::Partition;
-use vltava_storage::PartitionName;
+use vltava_storage::{PartitionName, StorageError};
 use vltava_types::{Offset, TopicPartition};
 
 use crate::download;
@@ -21,7 +21,7 @@ use crate::layout::{self, SegmentKeys};
 use crate::node::Node;
 use crate::status::Job;
 use crate::store::{Store, StoreError, first_intact};
-use crate::uploader::{self, Upload, Uploader};
+use crate::uploader::{self, Outcome, Upload, UploadError, Uploader};
 
 const CONCURRENT_PARTITIONS: usize = 8;
 const PAUSE: Duration = Duration::from_secs(1);
@@ -30,6 +30,23 @@ struct Mover<'a> {
     node: &'a Node,
     store: &'a dyn Store,
     uploader: &'a Uploader<'a>,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum MoveError {
+    #[error("cannot copy {name} yet: {damage}")]
+    LeaderNotReady { name: PartitionName, damage: StoreError },
+    #[error(
+        "cannot copy {name} below offset {offset}: {damage}; put it back, or give up all records below that offset, \
+         intact ones too, with `vltava kafka-delete-records`"
+    )]
+    NoIntactCopy { name: PartitionName, offset: Offset, damage: StoreError },
+    #[error(transparent)]
+    Read(#[from] StorageError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Upload(#[from] UploadError),
 }
 
 pub async fn run(node: &Node, store: &dyn Store, uploader: &Uploader<'_>) {
@@ -53,9 +70,9 @@ impl Mover<'_> {
             let copies = stream::iter(due).map(|id| async move { (id, self.copy_next(store_id, id).await) });
             let (mut copies, mut has_copied) = (copies.buffer_unordered(CONCURRENT_PARTITIONS), false);
             while let Some((id, result)) = copies.next().await {
-                has_copied |= result == Ok(true);
+                has_copied |= matches!(result, Ok(Outcome::Recorded));
                 failed_at.extend(result.is_err().then(|| (id, Instant::now())));
-                self.node.problems.report(Job::Move(id), result.err());
+                self.node.problems.report(Job::Move(id), result.err().map(|error| error.to_string()));
             }
             if !has_copied {
                 self.pause().await;
@@ -63,39 +80,32 @@ impl Mover<'_> {
         }
     }
 
-    /// Returns whether a copy was recorded.
-    async fn copy_next(&self, store_id: StoreId, id: TopicPartition) -> Result<bool, String> {
+    async fn copy_next(&self, store_id: StoreId, id: TopicPartition) -> Result<Outcome, MoveError> {
         let image = self.node.image();
         let next = last_unmoved(self.node, &image, id).filter(|_| self.node.store_id() == Some(store_id));
-        let Some((name, leader, old)) = next else { return Ok(false) };
+        let Some((name, leader, old)) = next else { return Ok(Outcome::Skipped) };
         let download = |former| {
             let keys = SegmentKeys::new(&layout::partition_directory(former, &name, leader.generation), old.id);
             async move { download::segment(self.store, self.uploader, &keys).await }
         };
         let (upload, _memory) = match first_intact(&image.remote.former_stores, download).await {
             Ok(downloaded) => downloaded,
-            Err(StoreError::Failed(error)) => return Err(error),
+            Err(error @ StoreError::Failed(_)) => return Err(error.into()),
             Err(damage) => {
                 let memory = self.uploader.reserve(old.size_bytes).await;
-                let Some(partition) = self.node.replicas.partition(id) else { return Ok(false) };
+                let Some(partition) = self.node.replicas.partition(id) else { return Ok(Outcome::Skipped) };
                 match task::blocking(move || read_local(&partition, leader, old.id)).await? {
                     Local::Found(upload) => (upload, memory),
-                    Local::Unknown => return Err(format!("cannot copy {name} yet: {damage}")),
-                    Local::StartsAt(offset) => {
-                        return Err(format!(
-                            "cannot copy {name} below offset {offset}: {damage}; put it back, or give up all records below \
-                             that offset, intact ones too, with `vltava kafka-delete-records`"
-                        ));
-                    }
+                    Local::Unknown => return Err(MoveError::LeaderNotReady { name, damage }),
+                    Local::StartsAt(offset) => return Err(MoveError::NoIntactCopy { name, offset, damage }),
                 }
             }
         };
         // A restore finds the history by the epochs of the first uploads.
         let copy = upload.manifest.segment(old.id.leader_epoch, random::u64() as u32);
         let segment = RemoteSegment { uploaded_at: old.uploaded_at, ..copy };
-        self.uploader
-            .store(&name, leader, segment.id, upload, |store_id| RemoteChange::Move { leader, store_id, segment })
-            .await
+        let change = |store_id| RemoteChange::Move { leader, store_id, segment };
+        Ok(self.uploader.store(&name, leader, segment.id, upload, change).await?)
     }
 
     fn is_moving_to(&self, store_id: StoreId) -> bool {
@@ -131,7 +141,7 @@ enum Local {
 }
 
 /// Blocks on the disk.
-fn read_local(partition: &Partition, leader: RemoteLeader, id: SegmentId) -> Result<Local, String> {
+fn read_local(partition: &Partition, leader: RemoteLeader, id: SegmentId) -> Result<Local, StorageError> {
     let Ok(Some(position)) = partition.tier_position(Some(leader.leader_epoch)) else { return Ok(Local::Unknown) };
     let (start, local_start) = (id.base_offset.max(position.log_start_offset()), position.reader.log_start_offset());
     if start < local_start {
@@ -140,7 +150,6 @@ fn read_local(partition: &Partition, leader: RemoteLeader, id: SegmentId) -> Res
     if position.last_stable_offset < id.end_offset {
         return Ok(Local::Unknown);
     }
-    let upload = uploader::read(partition, &position.reader, start..id.end_offset, u64::MAX)
-        .map_err(|error| error.to_string())?;
+    let upload = uploader::read(partition, &position.reader, start..id.end_offset, u64::MAX)?;
     Ok(if upload.manifest.end_offset() == id.end_offset { Local::Found(upload) } else { Local::Unknown })
 }

@@ -7,6 +7,7 @@
 mod contents;
 pub(crate) mod copier;
 mod deleted;
+mod error;
 mod groups;
 mod planning;
 mod points;
@@ -53,7 +54,7 @@ enum Wanted {
 impl RemoteStorage {
     /// Fails unless this broker can use the object store.
     pub fn restorer(&self) -> Result<Restorer<'_>, Failure> {
-        let running = self.running.as_ref().map_err(Failure::new)?;
+        let running = self.running.as_ref().map_err(|error| Failure::new(error.to_string()))?;
         let own = self.node.store_id().ok_or_else(|| {
             if let Some(problem) = self.node.problems.get(Job::Write) {
                 return Failure::new(problem);

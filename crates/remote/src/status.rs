@@ -67,7 +67,7 @@ impl RemoteStorage {
             is_enabled: self.running.is_ok(),
             store_problem: match &self.running {
                 Ok(_) => problems.get(Job::Check),
-                Err(reason) => (!self.node.image().remote.topics.is_empty()).then(|| reason.clone()),
+                Err(reason) => (!self.node.image().remote.topics.is_empty()).then(|| reason.to_string()),
             },
             catalog_problem: problems.get(Job::Catalog).or_else(|| problems.get(Job::Groups)),
             deletion_problem: problems.get(Job::Sweep),

@@ -15,10 +15,10 @@ use vltava_config::BrokerConfig;
 use vltava_metadata::remote::StoreId;
 
 #[cfg(not(vltava_sim))]
-use backends::connect;
+pub(crate) use backends::{ConnectError, connect};
 pub(crate) use metered::Metered;
 #[cfg(vltava_sim)]
-use simulated::connect;
+pub(crate) use simulated::{ConnectError, connect};
 
 const ATTEMPTS_ON_CORRUPTION: usize = 3;
 
@@ -65,8 +65,11 @@ pub enum StoreError {
 
 /// Checks the settings and creates the client, without any request. `None` if tiered storage is off.
 pub fn open(config: &BrokerConfig) -> Result<Option<Arc<dyn Store>>, String> {
-    let is_enabled = config.roles.broker && config.values().boolean("remote.log.storage.system.enable");
-    is_enabled.then(|| connect(config)).transpose()
+    is_enabled(config).then(|| connect(config)).transpose().map_err(|error| error.to_string())
+}
+
+pub(crate) fn is_enabled(config: &BrokerConfig) -> bool {
+    config.roles.broker && config.values().boolean("remote.log.storage.system.enable")
 }
 
 /// A download can be corrupt although its object is intact.

@@ -18,6 +18,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::sleep;
 use vltava_host::schedule::{self, Stopwatch};
 use vltava_host::{clock, random, task};
+use vltava_metadata::controller::ControllerError;
 use vltava_metadata::controller::remote::{RemoteChange, RemoteLeader};
 use vltava_metadata::remote::{SegmentId, StoreId};
 use vltava_replica::partition::{Partition, TierPosition};
@@ -55,6 +56,25 @@ pub struct Uploader<'a> {
 pub struct Upload {
     pub manifest: Manifest,
     pub blocks: Vec<Bytes>,
+}
+
+/// How an attempt to change a remote log has ended, if it has not failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// The controller has recorded the change.
+    Recorded,
+    /// There was nothing to do, or the store, the leader or the remote log has changed meanwhile.
+    Skipped,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum UploadError {
+    #[error(transparent)]
+    Read(#[from] StorageError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("{}", .0.message)]
+    Controller(ControllerError),
 }
 
 /// A partition with records that are not uploaded.
@@ -141,11 +161,11 @@ impl<'a> Uploader<'a> {
         let (job, problems) = (Job::Upload(partition.id()), &self.node.problems);
         loop {
             match self.upload_next(&partition, leader, end).await {
-                Ok(true) => problems.report(job, None),
-                Ok(false) => return partition.id(),
+                Ok(Outcome::Recorded) => problems.report(job, None),
+                Ok(Outcome::Skipped) => return partition.id(),
                 Err(error) => {
                     if problems.set(job, &error) {
-                        tracing::warn!(partition = %partition.name(), error, "an upload failed; the records stay on disk");
+                        tracing::warn!(partition = %partition.name(), error = error.to_string(), "an upload failed; the records stay on disk");
                     }
                     return partition.id();
                 }
@@ -153,14 +173,20 @@ impl<'a> Uploader<'a> {
         }
     }
 
-    /// Returns whether a segment was recorded.
-    async fn upload_next(&self, partition: &Arc<Partition>, leader: RemoteLeader, end: Offset) -> Result<bool, String> {
+    async fn upload_next(
+        &self,
+        partition: &Arc<Partition>,
+        leader: RemoteLeader,
+        end: Offset,
+    ) -> Result<Outcome, UploadError> {
         let mut permit = self.reserve(MAX_SEGMENT_BYTES.into()).await;
         if self.node.store_id().is_none() {
-            return Ok(false);
+            return Ok(Outcome::Skipped);
         }
         let source = Arc::clone(partition);
-        let Some(upload) = task::blocking(move || read_next(&source, leader, end)).await? else { return Ok(false) };
+        let Some(upload) = task::blocking(move || read_next(&source, leader, end)).await? else {
+            return Ok(Outcome::Skipped);
+        };
         let _permit = permit.split(charge(upload.manifest.size_bytes()) as usize);
         drop(permit);
         self.publish(partition.name(), leader, upload).await
@@ -169,9 +195,9 @@ impl<'a> Uploader<'a> {
     /// Steps 1 to 3 for a backup. `read` takes a limit in bytes, and may block. `None` if it finds no batch.
     pub async fn copy(
         &self,
-        read: impl FnOnce(u64) -> Result<Upload, String> + Send + 'static,
+        read: impl FnOnce(u64) -> Result<Upload, StorageError> + Send + 'static,
         keys: impl FnOnce(&Manifest) -> SegmentKeys,
-    ) -> Result<Option<Manifest>, String> {
+    ) -> Result<Option<Manifest>, UploadError> {
         let mut permit = self.reserve(MAX_SEGMENT_BYTES.into()).await;
         let upload = task::blocking(move || read(MAX_SEGMENT_BYTES.into())).await?;
         let manifest = upload.manifest.clone();
@@ -181,7 +207,7 @@ impl<'a> Uploader<'a> {
             return Ok(None);
         }
         self.node.throttle(&self.quota, "remote.log.manager.copy.max.bytes.per.second", manifest.size_bytes()).await;
-        self.write(&keys(&manifest), upload).await.map_err(|error| error.to_string())?;
+        self.write(&keys(&manifest), upload).await?;
         Ok(Some(manifest))
     }
 
@@ -190,8 +216,13 @@ impl<'a> Uploader<'a> {
         self.memory.acquire_many(charge(bytes)).await.expect("the semaphore is never closed")
     }
 
-    /// Steps 2 to 4. Returns false if the store, the leader or the remote log has changed meanwhile.
-    pub async fn publish(&self, name: &PartitionName, leader: RemoteLeader, upload: Upload) -> Result<bool, String> {
+    /// Steps 2 to 4.
+    pub async fn publish(
+        &self,
+        name: &PartitionName,
+        leader: RemoteLeader,
+        upload: Upload,
+    ) -> Result<Outcome, UploadError> {
         let (segment, epochs) =
             (upload.manifest.segment(leader.leader_epoch, random::u64() as u32), upload.manifest.epochs());
         let change = |store_id| RemoteChange::Append { leader, store_id, segment, epochs };
@@ -206,30 +237,28 @@ impl<'a> Uploader<'a> {
         id: SegmentId,
         upload: Upload,
         change: impl FnOnce(StoreId) -> RemoteChange,
-    ) -> Result<bool, String> {
+    ) -> Result<Outcome, UploadError> {
         let bytes = upload.manifest.size_bytes();
         self.node.throttle(&self.quota, "remote.log.manager.copy.max.bytes.per.second", bytes).await;
-        let Some(store_id) = self.node.store_id() else { return Ok(false) };
-        catalog::topics::announce(self.node, self.store, store_id, leader.partition)
-            .await
-            .map_err(|error| error.to_string())?;
+        let Some(store_id) = self.node.store_id() else { return Ok(Outcome::Skipped) };
+        catalog::topics::announce(self.node, self.store, store_id, leader.partition).await?;
         let keys = SegmentKeys::new(&layout::partition_directory(store_id, name, leader.generation), id);
         if let Err(error) = self.write(&keys, upload).await {
             self.discard(keys).await;
-            return Err(error.to_string());
+            return Err(error.into());
         }
         let change = change(store_id);
         let error = loop {
             match self.node.change(change.clone()).await {
-                Ok(()) => return Ok(true),
+                Ok(()) => return Ok(Outcome::Recorded),
                 Err(error) if error.code != ErrorCode::RequestTimedOut => break error,
                 Err(_) => sleep(CONTROLLER_RETRY_PAUSE).await,
             }
         };
         // An earlier attempt may have been recorded, so the objects are left to the sweeper.
         match error.code {
-            ErrorCode::NotLeaderOrFollower | ErrorCode::InvalidUpdateVersion => Ok(false),
-            _ => Err(error.message),
+            ErrorCode::NotLeaderOrFollower | ErrorCode::InvalidUpdateVersion => Ok(Outcome::Skipped),
+            _ => Err(UploadError::Controller(error)),
         }
     }
 
@@ -259,7 +288,7 @@ fn charge(bytes: u64) -> u32 {
 }
 
 /// Step 1. Blocks on the disk. `None` if nothing is left below `end`, or uploads have to stop.
-fn read_next(partition: &Partition, leader: RemoteLeader, end: Offset) -> Result<Option<Upload>, String> {
+fn read_next(partition: &Partition, leader: RemoteLeader, end: Offset) -> Result<Option<Upload>, StorageError> {
     let Ok(Some(position)) = partition.tier_position(None) else { return Ok(None) };
     if position.leader != leader || position.config.tiering.is_none_or(|config| config.is_copy_disabled) {
         return Ok(None);
@@ -281,7 +310,7 @@ fn read_next(partition: &Partition, leader: RemoteLeader, end: Offset) -> Result
             Err(StorageError::Truncated) => break,
             Err(error) => {
                 partition.on_read_error(&error);
-                return Err(error.to_string());
+                return Err(error);
             }
         }
     }

@@ -15,12 +15,14 @@ use vltava_metadata::features::REMOTE_STORAGE_VERSION;
 use vltava_metadata::mirrors::MirrorRecord;
 use vltava_metadata::remote::{BackupPoint, StoreId};
 use vltava_metadata::{ClusterImage, MetadataRecord, codec, configs};
+use vltava_storage::PartitionName;
 use vltava_types::{Backoff, BrokerId, TimestampMs};
 
+use super::error::{PointError, StepError};
 use super::participant::{Inbox, STEP_TIMEOUT, UPLOAD_TIMEOUT};
 use super::point::{self, Head, Topic};
 use super::steps::{Covered, Reply, Request, Stage, Step};
-use super::{ENABLE, EXCLUDE, Host, INTERVAL, expiry, is_left_out, is_true};
+use super::{ENABLE, Host, INTERVAL, expiry, is_left_out, is_true};
 use crate::catalog::topics::TopicDocument;
 use crate::document;
 use crate::node::Node;
@@ -91,11 +93,10 @@ impl<'a> Coordinator<'a> {
         }
     }
 
-    async fn take_if_due(&mut self, store_id: StoreId) -> Result<(), String> {
+    async fn take_if_due(&mut self, store_id: StoreId) -> Result<(), PointError> {
         let (node, image, is_whole) = (self.node, self.node.image(), is_true(self.node, ENABLE));
         if REMOTE_STORAGE_VERSION.level(&image) < 2 {
-            let advice = "it needs remote.storage.version 2; run `vltava features upgrade`";
-            return if is_whole { Err(advice.to_owned()) } else { Ok(()) };
+            return if is_whole { Err(PointError::FeatureLevel) } else { Ok(()) };
         }
         let (last, now) = (image.remote.backup.filter(|it| it.store_id == store_id), node.replicas.clock().read().now);
         let is_due = match last {
@@ -106,7 +107,7 @@ impl<'a> Coordinator<'a> {
             return Ok(());
         }
         if is_whole && image.remote.has_unmoved() {
-            return Err("tiered segments are still being copied from a former directory".to_owned());
+            return Err(PointError::UnmovedSegments);
         }
         let previous = last.map_or(0, |last| last.time.0);
         let point = BackupPoint { store_id, time: now.max(TimestampMs(previous + 1)), is_whole };
@@ -123,10 +124,10 @@ impl<'a> Coordinator<'a> {
         if let Err(error) = document::write(self.store, &point::head_key(point), &head).await {
             // A restore would stop at a corrupt head.
             let _ = self.store.delete(vec![point::head_key(point)]).await;
-            return Err(error.to_string());
+            return Err(error.into());
         }
         let change = RemoteChange::RecordBackup { previous: image.remote.backup, point };
-        node.change(change).await.map_err(|error| error.message)?;
+        node.change(change).await.map_err(PointError::Controller)?;
         self.damaged.clear();
         self.schemas = (!is_whole).then_some((point, head, covered));
         Ok(())
@@ -135,7 +136,7 @@ impl<'a> Coordinator<'a> {
 
 impl Round<'_> {
     /// Takes all steps. `None` if the point would have only the schemas, and would equal the last one.
-    async fn take(&self, previous: i64, last: Option<BackupPoint>) -> Result<Option<(Head, Vec<Covered>)>, String> {
+    async fn take(&self, previous: i64, last: Option<BackupPoint>) -> Result<Option<(Head, Vec<Covered>)>, PointError> {
         let (Coordinator { node, damaged, schemas, .. }, is_whole) = (self.coordinator, self.point.is_whole);
         let prepare = Step::Prepare { store_id: self.point.store_id.0, previous, is_whole, damaged: damaged.clone() };
         self.ask_all(prepare, UPLOAD_TIMEOUT).await?;
@@ -151,7 +152,7 @@ impl Round<'_> {
         let image = timeout(STEP_TIMEOUT, async {
             images.wait_for(|it| offset <= it.offset.0).await.map(|it| Arc::clone(&it))
         });
-        let image = image.await.ok().and_then(Result::ok).ok_or("this broker's metadata is out of date")?;
+        let image = image.await.ok().and_then(Result::ok).ok_or(PointError::StaleMetadata)?;
         let covered = Vec::from_iter(replies.into_iter().flat_map(|reply| reply.covered));
         check_coverage(node, &image, &covered, is_whole)?;
         let brokers = self.brokers.iter().map(|broker| broker.0).collect();
@@ -166,26 +167,28 @@ impl Round<'_> {
         Ok(Some((head, covered)))
     }
 
-    async fn ask_all(&self, step: Step, limit: Duration) -> Result<Vec<Reply>, String> {
+    async fn ask_all(&self, step: Step, limit: Duration) -> Result<Vec<Reply>, PointError> {
         try_join_all(Vec::from_iter(self.brokers.iter().map(|broker| self.ask(*broker, step.clone(), limit)))).await
     }
 
-    async fn ask(&self, broker: BrokerId, step: Step, limit: Duration) -> Result<Reply, String> {
+    async fn ask(&self, broker: BrokerId, step: Step, limit: Duration) -> Result<Reply, PointError> {
         let (Coordinator { node, host, inbox, .. }, request) =
             (self.coordinator, Request { time: self.point.time.0, step });
         let reply = async {
             if broker == node.config.node_id {
-                return timeout(limit, inbox.ask(request)).await.map_err(|_| format!("no answer within {limit:?}"))?;
+                return timeout(limit, inbox.ask(request)).await.map_err(|_| StepError::NoAnswer(limit))?;
             }
-            let json = host.call(broker, vltava_admin_messages::rpc::to_json(&request), limit).await?;
-            vltava_json::from_slice(&json).map_err(|_| "its answer is from a newer release".to_owned())?
+            let json = host.call(broker, vltava_admin_messages::rpc::to_json(&request), limit).await;
+            let reply: Result<Reply, String> =
+                vltava_json::from_slice(&json.map_err(StepError::Call)?).map_err(|_| StepError::UnknownAnswer)?;
+            reply.map_err(StepError::Reported)
         };
-        reply.await.map_err(|error: String| format!("broker {broker}: {error}"))
+        reply.await.map_err(|error| PointError::Step { broker, error })
     }
 }
 
 /// Each partition's current leader must have answered, and no former one.
-fn check_coverage(node: &Node, image: &ClusterImage, covered: &[Covered], is_whole: bool) -> Result<(), String> {
+fn check_coverage(node: &Node, image: &ClusterImage, covered: &[Covered], is_whole: bool) -> Result<(), PointError> {
     let mut epochs: BTreeMap<(&str, i32), Vec<i32>> = BTreeMap::new();
     for it in covered {
         epochs.entry((it.topic_id.as_str(), it.partition)).or_default().push(it.leader_epoch);
@@ -195,13 +198,9 @@ fn check_coverage(node: &Node, image: &ClusterImage, covered: &[Covered], is_who
         let id = topic.topic_id.to_string();
         for (index, state) in topic.indexed_partitions() {
             if epochs.get(&(id.as_str(), index.0)).is_none_or(|epochs| *epochs != [state.leader_epoch.0]) {
-                let problem = format!("{}-{index} has no leader, or has just got one", topic.name);
+                let name = PartitionName { topic: topic.name.clone(), partition: index };
                 let can_exclude = state.leader.is_none() && Kind::of_topic(&topic.name) == Kind::Topics;
-                return Err(if can_exclude {
-                    format!("{problem}; the topic config {EXCLUDE}=true leaves it out")
-                } else {
-                    problem
-                });
+                return Err(if can_exclude { PointError::Excludable(name) } else { PointError::Uncovered(name) });
             }
         }
     }

@@ -12,6 +12,7 @@ use vltava_replica::partition::{Cut, Partition, Tier};
 use vltava_storage::LogReader;
 use vltava_types::{Offset, TimestampMs};
 
+use super::error::CopyError;
 use super::plan::{self, Log};
 use super::point::{Entry, OpenTransaction, Segment};
 use crate::manifest::Manifest;
@@ -32,7 +33,7 @@ pub struct Copier<'a> {
 
 impl Copier<'_> {
     /// Uploads a large backlog. The entry keeps the progress, also after an error.
-    pub async fn catch_up(self, partition: &Arc<Partition>, entry: &mut Entry) -> Result<(), String> {
+    pub async fn catch_up(self, partition: &Arc<Partition>, entry: &mut Entry) -> Result<(), CopyError> {
         let cut = cut(partition).await?;
         // The point of a new leader can end above its high watermark.
         let end = Offset(entry.end_offset).min(cut.reader.log_end_offset()).max(cut.high_watermark);
@@ -50,7 +51,7 @@ impl Copier<'_> {
         taken: &Cut,
         deadline: Instant,
         entry: &mut Entry,
-    ) -> Result<(), String> {
+    ) -> Result<(), CopyError> {
         let (mut end, mut open_transactions) = (taken.reader.log_end_offset(), taken.open_transactions.as_slice());
         let mut high_watermark = taken.high_watermark;
         while high_watermark < end {
@@ -59,7 +60,7 @@ impl Copier<'_> {
             high_watermark = now.high_watermark;
             let is_late = high_watermark < end && deadline < Instant::now();
             if now.leader_epoch != taken.leader_epoch {
-                return Err("it has a new leader".to_owned());
+                return Err(CopyError::NewLeader);
             }
             // A new leader's high watermark can lag its predecessor's, and does not advance below `min.insync.replicas`.
             // Records of earlier epochs above it may have been acknowledged, so the whole cut is saved.
@@ -67,7 +68,7 @@ impl Copier<'_> {
                 break;
             }
             if is_late && now.last_stable_offset < high_watermark {
-                return Err("its last records were not replicated".to_owned());
+                return Err(CopyError::Unreplicated);
             }
             // No consumer has seen the rest, no producer with acks=all was answered, and no transaction spans this end.
             if is_late {
@@ -76,7 +77,7 @@ impl Copier<'_> {
         }
         let tiered_end = taken.tier.as_ref().map_or(Offset(0), Tier::end_offset);
         if end < tiered_end {
-            return Err("it has a new leader".to_owned());
+            return Err(CopyError::NewLeader);
         }
         self.extend(partition, taken, end, entry).await?;
         (entry.start_offset, entry.tiered_end) = (taken.log_start_offset.0, tiered_end.0);
@@ -91,7 +92,13 @@ impl Copier<'_> {
         Ok(())
     }
 
-    async fn extend(self, partition: &Arc<Partition>, cut: &Cut, end: Offset, entry: &mut Entry) -> Result<(), String> {
+    async fn extend(
+        self,
+        partition: &Arc<Partition>,
+        cut: &Cut,
+        end: Offset,
+        entry: &mut Entry,
+    ) -> Result<(), CopyError> {
         let log = log(partition, cut, entry, end).await;
         entry.segments = plan::kept(entry, &log).to_vec();
         let mut next = Offset(entry.segments.last().map_or(log.first_offset, |last| last.end));
@@ -102,10 +109,8 @@ impl Copier<'_> {
             }
             let (source, reader, nonce) = (Arc::clone(partition), cut.reader.clone(), random::u64());
             let read = move |max_bytes| {
-                uploader::read(&source, &reader, next..end, max_bytes).map_err(|error| {
-                    source.on_read_error(&error);
-                    error.to_string()
-                })
+                uploader::read(&source, &reader, next..end, max_bytes)
+                    .inspect_err(|error| _ = source.on_read_error(error))
             };
             let segment = |manifest: &Manifest| Segment {
                 base: manifest.base_offset,
@@ -122,9 +127,9 @@ impl Copier<'_> {
     }
 }
 
-async fn cut(partition: &Arc<Partition>) -> Result<Cut, String> {
+async fn cut(partition: &Arc<Partition>) -> Result<Cut, CopyError> {
     let partition = Arc::clone(partition);
-    task::blocking(move || partition.cut()).await.map_err(|code| format!("it serves no client here ({code})"))
+    task::blocking(move || partition.cut()).await.map_err(CopyError::NotServing)
 }
 
 async fn log(partition: &Arc<Partition>, cut: &Cut, previous: &Entry, end: Offset) -> Log {

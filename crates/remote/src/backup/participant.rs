@@ -13,9 +13,11 @@ use vltava_host::task;
 use vltava_metadata::controller::{CONSUMER_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use vltava_metadata::remote::StoreId;
 use vltava_replica::partition::{Cut, Partition};
+use vltava_storage::PartitionName;
 use vltava_types::{LeaderEpoch, PartitionIndex, TimestampMs, TopicPartition};
 
 use super::copy::{Copier, REPLICATION_TIMEOUT};
+use super::error::{CopyError, StepError};
 use super::point::{self, Entry, Part};
 use super::steps::{Covered, Reply, Request, Stage, Step};
 use super::{Host, is_left_out};
@@ -33,7 +35,7 @@ pub const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 const CONCURRENT_PARTITIONS: usize = 8;
 const MARKERS_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-type Letter = (Request, oneshot::Sender<Result<Reply, String>>);
+type Letter = (Request, oneshot::Sender<Result<Reply, StepError>>);
 
 /// Hands steps to the threads of tiered storage.
 #[derive(Clone)]
@@ -68,10 +70,10 @@ impl Inbox {
     }
 
     /// Dropping the future cancels the step.
-    pub async fn ask(&self, request: Request) -> Result<Reply, String> {
-        let ((sender, reply), stopping) = (oneshot::channel(), "the broker is stopping");
-        self.0.send((request, sender)).await.map_err(|_| stopping)?;
-        reply.await.map_err(|_| stopping)?
+    pub async fn ask(&self, request: Request) -> Result<Reply, StepError> {
+        let (sender, reply) = oneshot::channel();
+        self.0.send((request, sender)).await.map_err(|_| StepError::Stopping)?;
+        reply.await.map_err(|_| StepError::Stopping)?
     }
 }
 
@@ -108,7 +110,7 @@ impl<'a> Participant<'a> {
     }
 
     /// Owns the attempt meanwhile, so that an error or a cancellation ends the hold.
-    async fn step(&mut self, Request { time, step }: Request) -> Result<Vec<Covered>, String> {
+    async fn step(&mut self, Request { time, step }: Request) -> Result<Vec<Covered>, StepError> {
         if let Step::Prepare { store_id, previous, is_whole, damaged } = &step {
             self.attempt = None;
             self.prepare(StoreId(*store_id), TimestampMs(*previous), *is_whole, damaged).await?;
@@ -117,8 +119,7 @@ impl<'a> Participant<'a> {
                 Some(Attempt { time, deadline, hold: None, transaction_coordinators, groups: vec![], cuts: vec![] });
             return Ok(vec![]);
         }
-        let late = "a step took too long; if commits were held, raise vltava.backup.max.pause.ms";
-        let mut attempt = self.attempt.take_if(|attempt| attempt.time == time).ok_or(late)?;
+        let mut attempt = self.attempt.take_if(|attempt| attempt.time == time).ok_or(StepError::Late)?;
         match step {
             Step::Abandon => return Ok(vec![]),
             Step::Save => return self.save(attempt).await.map(|()| vec![]),
@@ -127,9 +128,7 @@ impl<'a> Participant<'a> {
             }
             _ => {}
         }
-        let unfinished = "a commit did not finish within vltava.backup.max.pause.ms; one of its partitions may be offline or \
-                          below min.insync.replicas";
-        let cause = if matches!(step, Step::Hold { .. }) { unfinished } else { late };
+        let cause = if matches!(step, Step::Hold { .. }) { StepError::UnfinishedCommit } else { StepError::Late };
         let covered = timeout_at(attempt.deadline, self.take(&step, &mut attempt)).await.map_err(|_| cause)??;
         if attempt.hold.is_none() {
             attempt.deadline = Instant::now() + STEP_TIMEOUT;
@@ -139,7 +138,7 @@ impl<'a> Participant<'a> {
     }
 
     /// The steps that only read.
-    async fn take(&self, step: &Step, attempt: &mut Attempt) -> Result<Vec<Covered>, String> {
+    async fn take(&self, step: &Step, attempt: &mut Attempt) -> Result<Vec<Covered>, StepError> {
         match *step {
             Step::Hold { .. } => {
                 attempt.hold = Some(self.host.hold_commits().await);
@@ -153,7 +152,11 @@ impl<'a> Participant<'a> {
                 let partitions = covered(&self.cut(|topic| topic == CONSUMER_OFFSETS_TOPIC).await?);
                 for Covered { partition, .. } in &partitions {
                     let groups = self.coordinators.groups(PartitionIndex(*partition)).await;
-                    let groups = groups.map_err(|code| format!("{CONSUMER_OFFSETS_TOPIC}-{partition}: {code}"))?;
+                    let groups = groups.map_err(|code| StepError::Coordinator {
+                        topic: CONSUMER_OFFSETS_TOPIC,
+                        partition: *partition,
+                        code,
+                    })?;
                     let named = |group: Group<_>| group.translate(|it| Some((format!("{}", it.topic), it.offset)));
                     attempt.groups.extend(groups.into_iter().filter_map(named));
                 }
@@ -167,7 +170,7 @@ impl<'a> Participant<'a> {
             }
             Step::Release => {
                 if self.is_committing(&attempt.transaction_coordinators).await? {
-                    return Err("a transaction was committed during the pause".to_owned());
+                    return Err(StepError::CommitDuringPause);
                 }
                 attempt.hold = None;
                 Ok(attempt.transaction_coordinators.clone())
@@ -176,10 +179,11 @@ impl<'a> Participant<'a> {
         }
     }
 
-    async fn is_committing(&self, coordinators: &[Covered]) -> Result<bool, String> {
+    async fn is_committing(&self, coordinators: &[Covered]) -> Result<bool, StepError> {
         for Covered { partition, leader_epoch, .. } in coordinators {
             let answer = self.host.is_committing(PartitionIndex(*partition), LeaderEpoch(*leader_epoch)).await;
-            if answer.map_err(|code| format!("{TRANSACTION_STATE_TOPIC}-{partition}: {code}"))? {
+            let failed = |code| StepError::Coordinator { topic: TRANSACTION_STATE_TOPIC, partition: *partition, code };
+            if answer.map_err(failed)? {
                 return Ok(true);
             }
         }
@@ -192,14 +196,14 @@ impl<'a> Participant<'a> {
         previous: TimestampMs,
         is_whole: bool,
         damaged: &BTreeSet<String>,
-    ) -> Result<(), String> {
+    ) -> Result<(), StepError> {
         if self.node.store_id() != Some(store_id) {
-            return Err("it may not write to the cluster's directory; see `vltava doctor`".to_owned());
+            return Err(StepError::NoAccess);
         }
         if self.previous != Some((store_id, previous)) {
             self.entries = match point::Saved::load(self.store, store_id, previous).await {
                 Ok(saved) => saved.partitions,
-                Err(StoreError::Failed(error)) => return Err(error),
+                Err(error @ StoreError::Failed(_)) => return Err(error.into()),
                 Err(error) => {
                     tracing::warn!(%error, "the last backup point is damaged; uploading all records again");
                     BTreeMap::new()
@@ -215,14 +219,14 @@ impl<'a> Participant<'a> {
         self.upload(led.into_iter().map(|partition| (partition, None)).collect()).await.map(drop)
     }
 
-    async fn save(&mut self, Attempt { time, groups, cuts, .. }: Attempt) -> Result<(), String> {
+    async fn save(&mut self, Attempt { time, groups, cuts, .. }: Attempt) -> Result<(), StepError> {
         let partitions = self.upload(cuts.into_iter().map(|(partition, cut)| (partition, Some(cut))).collect()).await?;
         let key = point::part_key(self.copier().store_id, TimestampMs(time), self.node.config.node_id.0);
-        document::write(self.store, &key, &Part { partitions, groups }).await.map_err(|error| error.to_string())
+        document::write(self.store, &key, &Part { partitions, groups }).await.map_err(StepError::Store)
     }
 
     /// Saves each cut, or catches up without one.
-    async fn upload(&mut self, work: Vec<(Arc<Partition>, Option<Cut>)>) -> Result<Vec<Entry>, String> {
+    async fn upload(&mut self, work: Vec<(Arc<Partition>, Option<Cut>)>) -> Result<Vec<Entry>, StepError> {
         let (copier, deadline) = (self.copier(), Instant::now() + REPLICATION_TIMEOUT);
         let mut work = BTreeMap::from_iter(work.into_iter().map(|it| (key(it.0.id()), it)));
         let keys = Vec::from_iter(work.keys().cloned());
@@ -238,7 +242,7 @@ impl<'a> Participant<'a> {
                     Some(cut) => copier.save(&partition, cut, deadline, entry).await,
                     None => copier.catch_up(&partition, entry).await,
                 };
-                uploaded.map_err(|error| format!("{}: {error}", partition.name()))
+                uploaded.map_err(|error| StepError::Partition(partition.name().clone(), error))
             };
             uploads.push(upload.boxed());
         }
@@ -253,16 +257,16 @@ impl<'a> Participant<'a> {
         Copier { uploader: self.uploader, store_id, after }
     }
 
-    async fn cut(&self, is_chosen: impl Fn(&str) -> bool) -> Result<Vec<(Arc<Partition>, Cut)>, String> {
+    async fn cut(&self, is_chosen: impl Fn(&str) -> bool) -> Result<Vec<(Arc<Partition>, Cut)>, StepError> {
         let led = self.led(is_chosen)?;
         let cut = |partition: Arc<Partition>| match partition.cut() {
             Ok(cut) => Ok((partition, cut)),
-            Err(code) => Err(format!("{}: it serves no client here ({code})", partition.name())),
+            Err(code) => Err(StepError::Partition(partition.name().clone(), CopyError::NotServing(code))),
         };
         task::blocking(move || led.into_iter().map(cut).collect()).await
     }
 
-    fn led(&self, is_chosen: impl Fn(&str) -> bool) -> Result<Vec<Arc<Partition>>, String> {
+    fn led(&self, is_chosen: impl Fn(&str) -> bool) -> Result<Vec<Arc<Partition>>, StepError> {
         let (image, mut led) = (self.node.image(), vec![]);
         for topic in image
             .topics
@@ -272,7 +276,8 @@ impl<'a> Participant<'a> {
             for (partition, _) in topic.indexed_partitions().filter(|it| it.1.leader == Some(self.node.config.node_id))
             {
                 let found = self.node.replicas.partition(TopicPartition { topic_id: topic.topic_id, partition });
-                led.push(found.ok_or_else(|| format!("{}-{partition}: its log is not open", topic.name))?);
+                let name = || PartitionName { topic: topic.name.clone(), partition };
+                led.push(found.ok_or_else(|| StepError::Partition(name(), CopyError::LogNotOpen))?);
             }
         }
         Ok(led)

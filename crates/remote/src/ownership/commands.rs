@@ -99,7 +99,7 @@ impl RemoteStorage {
     }
 
     fn directory(&self) -> Result<(&dyn Store, StoreId), Failure> {
-        let store = &*self.running.as_ref().map_err(Failure::new)?.store;
+        let store = &*self.running.as_ref().map_err(|error| Failure::new(error.to_string()))?.store;
         let store_id = self.node.image().remote.store_id;
         Ok((store, store_id.ok_or_else(|| Failure::new("this cluster has no directory in the object store"))?))
     }

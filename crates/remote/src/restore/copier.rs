@@ -13,13 +13,14 @@ use vltava_storage::PartitionName;
 use vltava_types::{ErrorCode, LeaderEpoch, Offset, TopicPartition};
 
 use super::contents::{self, Piece};
+use super::error::{Damage, RestoreError};
 use super::refill;
 use crate::backup::point::{self, Entry};
 use crate::catalog::topics::TopicDocument;
 use crate::node::Node;
 use crate::status::Job;
 use crate::store::{Store, StoreError};
-use crate::uploader::Uploader;
+use crate::uploader::{Outcome, Uploader};
 use crate::{catalog, download, layout};
 
 const CONCURRENT_PARTITIONS: usize = 8;
@@ -98,20 +99,19 @@ impl Copier<'_> {
         let result = self.restore(&mut task).await;
         let problem = result.as_ref().err().map(|error| format!("cannot restore {}: {error}", task.name));
         self.node.problems.report(Job::Restore(task.partition), problem);
-        if result != Ok(true) {
+        if !matches!(result, Ok(Outcome::Recorded)) {
             sleep(PAUSE).await;
         }
         task.partition
     }
 
-    /// Returns false if the store, the leader or the remote log has changed meanwhile.
-    async fn restore(&self, task: &mut Task) -> Result<bool, String> {
+    async fn restore(&self, task: &mut Task) -> Result<Outcome, RestoreError> {
         let mut entry = None;
         if let Some(BackupSource { store_id, time, topic_id }) = task.backup {
-            let saved = self.points.load(self.store, store_id, time).await.map_err(|error| error.to_string())?;
+            let saved = self.points.load(self.store, store_id, time).await?;
             let id = topic_id.to_string();
             let (name, _) =
-                saved.head.topics.iter().find(|(_, it)| it.id == id).ok_or("the backup point lacks the topic")?;
+                saved.head.topics.iter().find(|(_, it)| it.id == id).ok_or(RestoreError::TopicNotInBackup)?;
             task.source_name.topic.clone_from(name);
             // A plan that ends beyond the point has chosen the later tiered segments instead.
             let is_planned =
@@ -119,17 +119,16 @@ impl Copier<'_> {
             entry = saved.entry(TopicPartition { topic_id, ..task.partition }).filter(is_planned).cloned();
         }
         let (source, offsets) = ((task.source, &task.source_name, entry.as_ref()), task.next_offset..task.end_offset);
-        let pieces = contents::pieces(self.store, source, offsets, task.leader_epoch).await;
-        let pieces = pieces.map_err(|error| error.to_string())?;
+        let pieces = contents::pieces(self.store, source, offsets, task.leader_epoch).await?;
         match (task.generation, &entry) {
             (Some(generation), _) => {
                 let leader = RemoteLeader { partition: task.partition, generation, leader_epoch: task.leader_epoch };
                 self.copy(task, leader, entry.as_ref(), pieces).await
             }
-            (None, Some(entry)) => {
-                refill::run((self.node, self.store, self.uploader), task, entry, &pieces).await.map(|()| true)
-            }
-            (None, None) => Err("only tiered segments have its newest records, so it must stay tiered".to_owned()),
+            (None, Some(entry)) => refill::run((self.node, self.store, self.uploader), task, entry, &pieces)
+                .await
+                .map(|()| Outcome::Recorded),
+            (None, None) => Err(RestoreError::NotTiered),
         }
     }
 
@@ -139,15 +138,15 @@ impl Copier<'_> {
         leader: RemoteLeader,
         entry: Option<&Entry>,
         mut pieces: Vec<Piece>,
-    ) -> Result<bool, String> {
+    ) -> Result<Outcome, RestoreError> {
         let mut aborted = vec![];
         if let Some(entry) = entry {
             match contents::aborted(self.store, &pieces, entry).await {
                 Ok(found) => aborted = found,
-                Err(StoreError::Failed(error)) => return Err(error),
+                Err(error @ StoreError::Failed(_)) => return Err(error.into()),
                 // Without every manifest, the backup's pieces could reveal aborted records.
                 Err(_) if task.skips_damaged => pieces.retain(|piece| !piece.is_of_backup),
-                Err(error) => return self.end(task, leader, Some(error.to_string())).await,
+                Err(error) => return self.end(task, leader, Some(Damage::Object(error))).await,
             }
         }
         for Piece { offsets, keys, is_of_backup } in pieces {
@@ -156,12 +155,12 @@ impl Copier<'_> {
             }
             let (mut upload, _memory) = match download::segment(self.store, self.uploader, &keys).await {
                 Ok(downloaded) => downloaded,
-                Err(StoreError::Failed(error)) => return Err(error),
+                Err(error @ StoreError::Failed(_)) => return Err(error.into()),
                 Err(error) if task.skips_damaged => {
                     tracing::warn!(partition = %task.name, %error, "the restore skips a segment");
                     continue;
                 }
-                Err(error) => return self.end(task, leader, Some(error.to_string())).await,
+                Err(error) => return self.end(task, leader, Some(Damage::Object(error))).await,
             };
             // The log may start within its first segment.
             upload.manifest.base_offset = offsets.start.max(task.next_offset).0;
@@ -170,8 +169,8 @@ impl Copier<'_> {
                     aborted.iter().filter(|it| it.first_offset < offsets.end && offsets.start <= it.last_offset);
                 upload.manifest.aborted = overlapping.copied().map(Into::into).collect();
             }
-            if !self.uploader.publish(&task.name, leader, upload).await? {
-                return Ok(false);
+            if self.uploader.publish(&task.name, leader, upload).await? == Outcome::Skipped {
+                return Ok(Outcome::Skipped);
             }
             self.node.problems.clear(Job::Restore(task.partition));
             task.next_offset = offsets.end;
@@ -180,14 +179,19 @@ impl Copier<'_> {
             entry.and_then(contents::closing).filter(|it| it.manifest.base_offset == task.next_offset.0)
         {
             task.next_offset = closing.manifest.end_offset();
-            if !self.uploader.publish(&task.name, leader, closing).await? {
-                return Ok(false);
+            if self.uploader.publish(&task.name, leader, closing).await? == Outcome::Skipped {
+                return Ok(Outcome::Skipped);
             }
         }
         self.end(task, leader, task.gap(task.next_offset..task.end_offset)).await
     }
 
-    async fn end(&self, task: &Task, leader: RemoteLeader, mut damage: Option<String>) -> Result<bool, String> {
+    async fn end(
+        &self,
+        task: &Task,
+        leader: RemoteLeader,
+        mut damage: Option<Damage>,
+    ) -> Result<Outcome, RestoreError> {
         // A running source may have deleted its first records since the plan.
         if damage.is_some()
             && task.backup.is_none()
@@ -197,27 +201,29 @@ impl Copier<'_> {
             let log = self.node.image().remote.logs.get(&task.partition).cloned();
             if log.is_some_and(|log| log.start_offset() == task.next_offset) {
                 let change = RemoteChange::Trim { leader, start_offset };
-                return self.node.change(change).await.map(|()| true).map_err(|error| error.message);
+                return self.node.change(change).await.map(|()| Outcome::Recorded).map_err(RestoreError::Controller);
             }
             // The copied records are now the only ones, so the operator decides about the gap after them.
             let (first, last) = (task.next_offset, start_offset.plus(-1));
-            damage = Some(format!("the source cluster deleted offsets {first}-{last} before they were copied"));
+            damage = Some(Damage::DeletedAtSource { first, last });
         }
+        let damage = damage.map(|damage| damage.to_string());
         match &damage {
             Some(error) => tracing::error!(partition = %task.name, error, "stopping the restore"),
             None => tracing::info!(partition = %task.name, end_offset = %task.next_offset, "finishing the restore"),
         }
         match self.node.change(RemoteChange::EndRestore { leader, damage }).await {
-            Err(error) if error.code != ErrorCode::NotLeaderOrFollower => Err(error.message),
-            result => Ok(result.is_ok()),
+            Ok(()) => Ok(Outcome::Recorded),
+            Err(error) if error.code == ErrorCode::NotLeaderOrFollower => Ok(Outcome::Skipped),
+            Err(error) => Err(RestoreError::Controller(error)),
         }
     }
 
-    async fn source_start(&self, task: &Task) -> Result<Offset, String> {
+    async fn source_start(&self, task: &Task) -> Result<Offset, RestoreError> {
         let id = task.partition;
         let topic_directory = &layout::topic_directory(task.source.store_id, &task.name.topic, task.source.generation);
         let document = match catalog::read::<TopicDocument>(self.store, topic_directory).await {
-            Err(StoreError::Failed(error)) => return Err(error),
+            Err(error @ StoreError::Failed(_)) => return Err(error.into()),
             read => read.ok().flatten(),
         };
         let start = document.and_then(|it| *it.start_offsets.get(usize::try_from(id.partition.0).ok()?)?);
@@ -227,11 +233,11 @@ impl Copier<'_> {
 
 impl Task {
     /// The reason to stop, if no segment has these offsets.
-    pub fn gap(&self, offsets: Range<Offset>) -> Option<String> {
+    pub fn gap(&self, offsets: Range<Offset>) -> Option<Damage> {
         (!offsets.is_empty() && !self.skips_damaged).then(|| {
             let directory =
                 layout::partition_directory(self.source.store_id, &self.source_name, self.source.generation);
-            format!("offsets {}-{} are missing from {directory}", offsets.start, offsets.end.plus(-1))
+            Damage::Gap { first: offsets.start, last: offsets.end.plus(-1), directory }
         })
     }
 }

@@ -17,6 +17,7 @@ use vltava_types::{LeaderEpoch, Offset, TimestampMs};
 
 use super::contents::Piece;
 use super::copier::Task;
+use super::error::RestoreError;
 use crate::backup::point::Entry;
 use crate::download;
 use crate::node::Node;
@@ -26,7 +27,6 @@ use crate::uploader::Uploader;
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-const NOT_LEADER: &str = "its leader is changing";
 
 struct Log {
     partition: Arc<Partition>,
@@ -56,20 +56,20 @@ pub(super) async fn run(
     task: &Task,
     entry: &Entry,
     pieces: &[Piece],
-) -> Result<(), String> {
-    let partition = node.replicas.partition(task.partition).ok_or("its log is not open yet")?;
+) -> Result<(), RestoreError> {
+    let partition = node.replicas.partition(task.partition).ok_or(RestoreError::LogNotOpen)?;
     let (log, mut next, mut missing) =
         (Log { partition, leader_epoch: task.leader_epoch }, Offset(entry.start_offset), vec![]);
     let resumed_at = log.position().await?.offsets.log_end_offset;
     for piece in pieces {
         if let Some(gap) = task.gap(next..piece.offsets.start) {
-            return task.end_refill(node, RestoreState::Stopped { reason: gap }).await;
+            return task.end_refill(node, RestoreState::Stopped { reason: gap.to_string() }).await;
         }
         // The skipped pieces are recorded only at the end, so a new leader looks for them again.
         if resumed_at < piece.offsets.end || task.skips_damaged {
             let (upload, _memory) = match download::segment(store, uploader, &piece.keys).await {
                 Ok(downloaded) => downloaded,
-                Err(StoreError::Failed(error)) => return Err(error),
+                Err(error @ StoreError::Failed(_)) => return Err(error.into()),
                 Err(_) if task.skips_damaged => continue,
                 Err(error) => return task.end_refill(node, RestoreState::Stopped { reason: error.to_string() }).await,
             };
@@ -79,7 +79,7 @@ pub(super) async fn run(
                 log.abort_open_transactions(piece.offsets.start).await?;
             }
             for block in upload.blocks {
-                log.append(copied_batches::split(block)?).await?;
+                log.append(copied_batches::split(block).map_err(RestoreError::InvalidBatch)?).await?;
             }
             node.problems.clear(Job::Restore(task.partition));
         }
@@ -87,7 +87,7 @@ pub(super) async fn run(
     }
     let saved_end = Offset(entry.segments.last().map_or(entry.tiered_end, |last| last.end));
     if let Some(gap) = task.gap(next..saved_end) {
-        return task.end_refill(node, RestoreState::Stopped { reason: gap }).await;
+        return task.end_refill(node, RestoreState::Stopped { reason: gap.to_string() }).await;
     }
     missing.extend((next < saved_end).then_some((next, saved_end)));
     let end_offset = log.close(task, entry).await?;
@@ -97,18 +97,18 @@ pub(super) async fn run(
 }
 
 impl Task {
-    pub(super) async fn end_refill(&self, node: &Node, state: RestoreState) -> Result<(), String> {
+    pub(super) async fn end_refill(&self, node: &Node, state: RestoreState) -> Result<(), RestoreError> {
         if let RestoreState::Stopped { reason } = &state {
             tracing::error!(partition = %self.name, error = reason, "stopping the restore");
         }
         let change = RemoteChange::EndRefill { partition: self.partition, leader_epoch: self.leader_epoch, state };
-        node.change(change).await.map_err(|error| error.message)
+        node.change(change).await.map_err(RestoreError::Controller)
     }
 }
 
 impl Log {
     /// Gives the log the source's start and end offsets, ends its transactions, and returns its end once that is replicated.
-    async fn close(&self, task: &Task, entry: &Entry) -> Result<Offset, String> {
+    async fn close(&self, task: &Task, entry: &Entry) -> Result<Offset, RestoreError> {
         if entry.end_offset > 0 {
             self.append(vec![copied_batches::placeholder(Offset(entry.end_offset - 1), 0)]).await?;
         }
@@ -116,7 +116,7 @@ impl Log {
         if task.name.topic == SCHEMAS_TOPIC {
             let mut batch = skipped_schema_ids(self.partition.clock().read().now);
             stamp::set_base_offset(&mut batch, task.end_offset.plus(-1));
-            self.append(copied_batches::split(batch.freeze())?).await?;
+            self.append(copied_batches::split(batch.freeze()).map_err(RestoreError::InvalidBatch)?).await?;
         }
         let (deadline, start) = (Instant::now() + SETTLE_TIMEOUT, Offset(entry.start_offset));
         loop {
@@ -125,17 +125,17 @@ impl Log {
                 let (partition, epoch) = (Arc::clone(&self.partition), self.leader_epoch);
                 task::blocking(move || partition.start_refill_at(epoch, start))
                     .await
-                    .map_err(|code| code.to_string())?;
+                    .map_err(RestoreError::Partition)?;
             } else if is_settled {
                 return Ok(offsets.log_end_offset);
             } else if deadline < Instant::now() {
-                return Err("its replicas do not catch up".to_owned());
+                return Err(RestoreError::ReplicasLag);
             }
             sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn abort_open_transactions(&self, below: Offset) -> Result<(), String> {
+    async fn abort_open_transactions(&self, below: Offset) -> Result<(), RestoreError> {
         let position = self.position().await?;
         let free = (position.offsets.log_end_offset.0..below.0).map(Offset);
         let markers = position.open_transactions.iter().zip(free).map(|(open, at)| copied_batches::abort(open, at));
@@ -143,7 +143,7 @@ impl Log {
     }
 
     /// Appends the batches that the log lacks, and waits until they are replicated.
-    async fn append(&self, mut batches: Vec<Batch>) -> Result<(), String> {
+    async fn append(&self, mut batches: Vec<Batch>) -> Result<(), RestoreError> {
         let end = self.position().await?.offsets.log_end_offset;
         batches.retain(|batch| end < batch.header.next_offset());
         if batches.is_empty() {
@@ -152,12 +152,12 @@ impl Log {
         let (partition, epoch) = (Arc::clone(&self.partition), self.leader_epoch);
         let appended =
             task::blocking(move || partition.refill(epoch, &copied_batches::translate(&batches, epoch))).await;
-        let appended = appended.map_err(|error| error.code().to_string())?;
-        self.partition.wait_for_acks(Acks::All, &appended).await.map_err(|code| code.to_string())
+        let appended = appended.map_err(|error| RestoreError::Partition(error.code()))?;
+        self.partition.wait_for_acks(Acks::All, &appended).await.map_err(RestoreError::Partition)
     }
 
-    async fn position(&self) -> Result<RefillPosition, String> {
+    async fn position(&self) -> Result<RefillPosition, RestoreError> {
         let (partition, epoch) = (Arc::clone(&self.partition), self.leader_epoch);
-        task::blocking(move || partition.refill_position(epoch)).await.ok_or_else(|| NOT_LEADER.to_owned())
+        task::blocking(move || partition.refill_position(epoch)).await.ok_or(RestoreError::NotLeader)
     }
 }

@@ -1,8 +1,9 @@
-//! Chooses the object store by its URL. No error repeats an invalid setting, because it may hold a secret.
+//! Chooses the object store by its URL.
 
 mod azure;
 mod bucket;
 mod directory;
+mod error;
 mod gcs;
 mod proxy;
 mod s3;
@@ -15,9 +16,8 @@ use std::time::Duration;
 use vltava_config::BrokerConfig;
 
 use super::Store;
+pub(crate) use error::ConnectError;
 use settings::{Location, URL};
-
-const FORMS: &str = "s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///PATH";
 
 /// An object that is read whole counts as corrupt above this size.
 const MAX_OBJECT_BYTES: u64 = 256 << 20;
@@ -25,10 +25,10 @@ const MAX_OBJECT_BYTES: u64 = 256 << 20;
 /// A request fails after this time without progress. Large transfers get more.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) fn connect(config: &BrokerConfig) -> Result<Arc<dyn Store>, String> {
+pub(crate) fn connect(config: &BrokerConfig) -> Result<Arc<dyn Store>, ConnectError> {
     let values = config.values();
     let Some(url) = values.text(URL) else {
-        return Err(format!("remote.log.storage.system.enable=true needs {URL}, which is {FORMS}"));
+        return Err(ConnectError::MissingUrl);
     };
     let (scheme, rest) = url.split_once("://").unwrap_or_default();
     settings::refuse_those_of_other_stores(scheme, values)?;
@@ -39,11 +39,11 @@ pub(super) fn connect(config: &BrokerConfig) -> Result<Arc<dyn Store>, String> {
         "az" => Ok(Arc::new(azure::connect(location()?, values)?)),
         "file" if rest.starts_with('/') => {
             let path = percent_encoding::percent_decode_str(rest).decode_utf8();
-            let path = path.map_err(|_| format!("the path in {URL} is not UTF-8"))?;
+            let path = path.map_err(|_| ConnectError::PathNotUtf8)?;
             Ok(Arc::new(directory::Directory::new(path.into_owned().into())))
         }
-        "file" => Err(format!("{URL} needs an absolute path, as in file:///mnt/history")),
-        _ => Err(format!("{URL} must be {FORMS}")),
+        "file" => Err(ConnectError::RelativePath),
+        _ => Err(ConnectError::UnknownScheme),
     }
 }
 

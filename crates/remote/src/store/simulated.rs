@@ -10,6 +10,10 @@ use super::Store;
 
 type Factory = Box<dyn Fn(BrokerId) -> Arc<dyn Store>>;
 
+#[derive(Debug, thiserror::Error)]
+#[error("no simulated store is installed")]
+pub(crate) struct ConnectError;
+
 thread_local! {
     static FACTORY: RefCell<Option<Factory>> = const { RefCell::new(None) };
 }
@@ -19,6 +23,6 @@ pub fn install(factory: impl Fn(BrokerId) -> Arc<dyn Store> + 'static) {
     FACTORY.set(Some(Box::new(factory)));
 }
 
-pub(super) fn connect(config: &BrokerConfig) -> Result<Arc<dyn Store>, String> {
-    FACTORY.with_borrow(|factory| Ok(factory.as_ref().ok_or("no simulated store is installed")?(config.node_id)))
+pub(crate) fn connect(config: &BrokerConfig) -> Result<Arc<dyn Store>, ConnectError> {
+    FACTORY.with_borrow(|factory| Ok(factory.as_ref().ok_or(ConnectError)?(config.node_id)))
 }

@@ -3,22 +3,20 @@
 use object_store::gcp::GoogleCloudStorageBuilder;
 use vltava_config::Values;
 
+use super::ConnectError;
 use super::bucket::Bucket;
 use super::settings::{GCS_KEY, INSTANCE_CREDENTIALS, Location};
 use super::transport::Transport;
 
-pub fn connect(location: Location, values: Values<'_>) -> Result<Bucket, String> {
+pub fn connect(location: Location, values: Values<'_>) -> Result<Bucket, ConnectError> {
     let builder = GoogleCloudStorageBuilder::new().with_bucket_name(&location.name);
     let builder = location.endpoint.as_deref().into_iter().fold(builder, GoogleCloudStorageBuilder::with_base_url);
     // Without a key, `object_store` would read gcloud's file and ask the metadata service. Only the setting allows that.
     let (builder, problem) = match (values.text(GCS_KEY), values.boolean(INSTANCE_CREDENTIALS)) {
-        (Some(key), false) => (
-            builder.with_service_account_key(key),
-            format!("{GCS_KEY} must be the content of a service account's JSON key file"),
-        ),
-        (None, true) => (builder, "cannot use application_default_credentials.json in ~/.config/gcloud".to_owned()),
-        (None, false) => return Err(format!("a gs:// URL needs {GCS_KEY}, or {INSTANCE_CREDENTIALS}=true")),
-        (Some(_), true) => return Err(format!("{INSTANCE_CREDENTIALS}=true cannot be combined with {GCS_KEY}")),
+        (Some(key), false) => (builder.with_service_account_key(key), ConnectError::InvalidGcsKey),
+        (None, true) => (builder, ConnectError::InvalidGcloudCredentials),
+        (None, false) => return Err(ConnectError::MissingGcsCredentials),
+        (Some(_), true) => return Err(ConnectError::ConflictingGcsCredentials),
     };
     // The library's error can quote the key.
     let client = builder.with_http_connector(Transport::new(values)?).build().map_err(|_| problem)?;

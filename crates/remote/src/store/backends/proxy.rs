@@ -6,8 +6,8 @@ use http::{HeaderValue, Uri};
 use percent_encoding::percent_decode_str;
 use vltava_config::Values;
 
-use super::is_identifier;
 use super::settings::{ENDPOINT, PROXY_EXCLUDES, PROXY_URL};
+use super::{ConnectError, is_identifier};
 
 #[derive(Clone, Debug)]
 pub struct Proxy {
@@ -20,9 +20,9 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    pub fn from_settings(values: Values<'_>) -> Result<Option<Self>, String> {
+    pub fn from_settings(values: Values<'_>) -> Result<Option<Self>, ConnectError> {
         let Some(text) = values.text(PROXY_URL) else { return Ok(None) };
-        let invalid = || format!("{PROXY_URL} must be http://[USER:PASSWORD@]HOST:PORT, percent-encoded");
+        let invalid = || ConnectError::InvalidProxyUrl;
         let is_plain = |url: &url::Url| {
             url.scheme() == "http" && url.path() == "/" && url.query().is_none() && url.fragment().is_none()
         };
@@ -38,7 +38,7 @@ impl Proxy {
         let excludes = values.list(PROXY_EXCLUDES);
         let excludes = Vec::from_iter(excludes.iter().map(|it| normalize(it.strip_prefix("*.").unwrap_or(it))));
         if !excludes.iter().all(|host| is_identifier(host) || host.parse::<std::net::IpAddr>().is_ok()) {
-            return Err(format!("{PROXY_EXCLUDES} must list hosts, domains or addresses, without ports or ranges"));
+            return Err(ConnectError::InvalidProxyExcludes);
         }
         let endpoint = values.text(ENDPOINT).and_then(|endpoint| endpoint.parse().ok());
         Ok(Some(Self { address: address.parse().map_err(|_| invalid())?, authorization, excludes, endpoint }))

@@ -4,12 +4,12 @@ use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use vltava_config::Values;
 
 use super::bucket::Bucket;
-use super::is_identifier;
 use super::settings::{
     BULK_DELETE, CHECKSUM, INSTANCE_CREDENTIALS, KEY_ID, Location, REGION, SECRET, SESSION_TOKEN, SSE, SSE_BUCKET_KEY,
-    SSE_KMS_KEY, URL, algorithm, printable, variables,
+    SSE_KMS_KEY, algorithm, printable, variables,
 };
 use super::transport::Transport;
+use super::{ConnectError, is_identifier};
 
 /// How EKS and ECS give a role to a container. Without them, the machine's role is used.
 const ROLE_VARIABLES: [(&str, AmazonS3ConfigKey); 5] = [
@@ -20,9 +20,9 @@ const ROLE_VARIABLES: [(&str, AmazonS3ConfigKey); 5] = [
     ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", AmazonS3ConfigKey::ContainerAuthorizationTokenFile),
 ];
 
-pub fn connect(location: Location, values: Values<'_>) -> Result<Bucket, String> {
+pub fn connect(location: Location, values: Values<'_>) -> Result<Bucket, ConnectError> {
     let region = values.text(REGION).filter(|region| is_identifier(region));
-    let region = region.ok_or_else(|| format!("{REGION} must be a name such as us-east-1"))?;
+    let region = region.ok_or(ConnectError::InvalidRegion)?;
     let mut builder = match &location.endpoint {
         Some(endpoint) => AmazonS3Builder::new().with_endpoint(endpoint),
         // Amazon's certificate does not cover bucket names with dots.
@@ -39,36 +39,34 @@ pub fn connect(location: Location, values: Values<'_>) -> Result<Bucket, String>
         .with_disable_bulk_delete(!values.boolean(BULK_DELETE))
         .with_http_connector(Transport::new(values)?)
         .build()
-        .map_err(|error| format!("cannot use {URL}: {error}"))?;
+        .map_err(ConnectError::Client)?;
     Ok(Bucket::new(Box::new(client), location, format!("Amazon S3 in {region}")))
 }
 
 /// Without keys, `object_store` would ask the cloud's metadata service. Only the setting allows that.
-fn with_credentials(builder: AmazonS3Builder, values: Values<'_>) -> Result<AmazonS3Builder, String> {
+fn with_credentials(builder: AmazonS3Builder, values: Values<'_>) -> Result<AmazonS3Builder, ConnectError> {
     let (id, token) = (printable(values, KEY_ID)?, printable(values, SESSION_TOKEN)?);
     match (id, values.text(SECRET), values.boolean(INSTANCE_CREDENTIALS)) {
         (Some(id), Some(secret), false) => {
             let builder = builder.with_access_key_id(id).with_secret_access_key(secret);
             Ok(token.into_iter().fold(builder, AmazonS3Builder::with_token))
         }
-        (_, _, false) => Err(format!("an s3:// URL needs {KEY_ID} and {SECRET}, or {INSTANCE_CREDENTIALS}=true")),
+        (_, _, false) => Err(ConnectError::MissingS3Credentials),
         (None, None, true) if token.is_none() => {
             Ok(variables(ROLE_VARIABLES).fold(builder, |builder, (key, value)| builder.with_config(key, value)))
         }
-        (_, _, true) => {
-            Err(format!("{INSTANCE_CREDENTIALS}=true cannot be combined with {KEY_ID}, {SECRET} or {SESSION_TOKEN}"))
-        }
+        (_, _, true) => Err(ConnectError::ConflictingS3Credentials),
     }
 }
 
-fn with_encryption(mut builder: AmazonS3Builder, values: Values<'_>) -> Result<AmazonS3Builder, String> {
+fn with_encryption(mut builder: AmazonS3Builder, values: Values<'_>) -> Result<AmazonS3Builder, ConnectError> {
     let (algorithm, kms_key) = (algorithm(values, SSE), printable(values, SSE_KMS_KEY)?);
     if kms_key.is_some() && !matches!(algorithm.as_deref(), Some("aws:kms" | "aws:kms:dsse")) {
-        return Err(format!("{SSE_KMS_KEY} needs {SSE}=aws:kms or aws:kms:dsse"));
+        return Err(ConnectError::KmsKeyWithoutKms);
     }
     if values.boolean(SSE_BUCKET_KEY) {
         if algorithm.as_deref() != Some("aws:kms") {
-            return Err(format!("{SSE_BUCKET_KEY}=true needs {SSE}=aws:kms"));
+            return Err(ConnectError::BucketKeyWithoutKms);
         }
         builder = builder.with_bucket_key(true);
     }

@@ -3,7 +3,7 @@
 use object_store::path::Path;
 use vltava_config::Values;
 
-use super::is_identifier;
+use super::{ConnectError, is_identifier};
 
 pub const URL: &str = "vltava.remote.storage.url";
 pub const ENDPOINT: &str = "vltava.remote.storage.endpoint";
@@ -37,28 +37,25 @@ pub struct Location {
 
 impl Location {
     /// `text` is the URL without its scheme.
-    pub fn parse(scheme: &str, text: &str, values: Values<'_>) -> Result<Self, String> {
+    pub fn parse(scheme: &str, text: &str, values: Values<'_>) -> Result<Self, ConnectError> {
         if text.contains(['@', '?', '#']) {
-            return Err(format!(
-                "{URL} must not hold keys or options; they have their own vltava.remote.storage.* settings"
-            ));
+            return Err(ConnectError::OptionsInUrl);
         }
         let (name, prefix) = text.split_once('/').unwrap_or((text, ""));
         if !is_identifier(name) {
-            return Err(format!("{URL} must be {scheme}://BUCKET/PREFIX; a server's address belongs in {ENDPOINT}"));
+            return Err(ConnectError::InvalidBucket { scheme: scheme.to_owned() });
         }
-        let prefix =
-            Path::from_url_path(prefix).map_err(|_| format!("the prefix in {URL} has an empty or invalid part"))?;
+        let prefix = Path::from_url_path(prefix).map_err(|_| ConnectError::InvalidPrefix)?;
         let endpoint = values.text(ENDPOINT).map(|endpoint| endpoint.trim_end_matches('/').to_owned());
         if endpoint.as_ref().is_some_and(|endpoint| !is_endpoint(endpoint)) {
-            return Err(format!("{ENDPOINT} must be https://HOST[:PORT] or http://HOST[:PORT], without keys"));
+            return Err(ConnectError::InvalidEndpoint);
         }
         Ok(Self { name: name.to_owned(), prefix, endpoint, is_s3: scheme == "s3" })
     }
 }
 
 /// An operator who asks for encryption must not get a store that ignores it.
-pub fn refuse_those_of_other_stores(scheme: &str, values: Values<'_>) -> Result<(), String> {
+pub fn refuse_those_of_other_stores(scheme: &str, values: Values<'_>) -> Result<(), ConnectError> {
     let is_set = |name: &str| match name {
         BULK_DELETE => !values.boolean(name),
         SSE_BUCKET_KEY => values.boolean(name),
@@ -72,7 +69,7 @@ pub fn refuse_those_of_other_stores(scheme: &str, values: Values<'_>) -> Result<
     ];
     for (owner, names) in owners {
         if let Some(name) = names.iter().find(|name| owner != scheme && is_set(name)) {
-            return Err(format!("{name} applies only if {URL} begins with {owner}://"));
+            return Err(ConnectError::OfOtherStore { name, owner });
         }
     }
     Ok(())
@@ -83,11 +80,9 @@ pub fn algorithm(values: Values<'_>, name: &str) -> Option<String> {
 }
 
 /// A value for an HTTP header. `object_store` panics on some other characters.
-pub fn printable(values: Values<'_>, name: &str) -> Result<Option<String>, String> {
+pub fn printable(values: Values<'_>, name: &'static str) -> Result<Option<String>, ConnectError> {
     match values.text(name) {
-        Some(text) if !text.bytes().all(|byte| byte.is_ascii_graphic()) => {
-            Err(format!("{name} must be printable ASCII without spaces"))
-        }
+        Some(text) if !text.bytes().all(|byte| byte.is_ascii_graphic()) => Err(ConnectError::Unprintable { name }),
         text => Ok(text),
     }
 }

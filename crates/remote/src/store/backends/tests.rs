@@ -39,7 +39,7 @@ fn wrong_settings_are_refused_without_repeating_a_secret() {
     ] {
         let properties = properties(&format!("endpoint=http://127.0.0.1:9000 {store} {more}"));
         let config = BrokerConfig::from_properties(&properties, "localhost").unwrap().config;
-        let error = connect(&config).err().expect(more);
+        let error = connect(&config).err().expect(more).to_string();
         assert!(error.contains(message) && !error.contains("hidden"), "{more}: {error}");
     }
 }

@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep, timeout};
 use vltava_config::Values;
 
 use super::proxy::Proxy;
-use super::{MAX_OBJECT_BYTES, STALL_TIMEOUT};
+use super::{ConnectError, MAX_OBJECT_BYTES, STALL_TIMEOUT};
 
 const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(500)];
 
@@ -74,7 +74,7 @@ pub enum Failure {
 
 impl Transport {
     /// Trusts the system's certificate authorities, or those in `SSL_CERT_FILE`.
-    pub fn new(values: Values<'_>) -> Result<Self, String> {
+    pub fn new(values: Values<'_>) -> Result<Self, ConnectError> {
         let proxy = Proxy::from_settings(values)?;
         let mut authorities = rustls::RootCertStore::empty();
         authorities.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
