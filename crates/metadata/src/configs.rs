@@ -10,6 +10,7 @@
 mod broker;
 mod conflicts;
 mod connection_limits;
+mod copy_class;
 mod define;
 mod describe;
 mod group;
@@ -30,6 +31,7 @@ mod tests;
 
 pub use conflicts::{Conflict, broker_conflicts};
 pub use connection_limits::{InvalidOverride, per_ip_overrides};
+pub use copy_class::CopyClass;
 pub use define::{BrokerSynonym, ConfigDef, ConfigType, DynamicScope, Importance, Valid};
 pub use describe::{ConfigEntry, ConfigSynonym};
 pub use ignored::Ignored;
@@ -79,6 +81,12 @@ pub fn broker_config(name: &str) -> Option<&'static ConfigDef> {
 #[must_use]
 pub fn topic_config(name: &str) -> Option<&'static ConfigDef> {
     find(topic::TABLE, name)
+}
+
+/// What mirrors and restores do with a topic config. An unknown one is ordinary.
+#[must_use]
+pub fn copy_class(name: &str) -> CopyClass {
+    topic::DEFINITIONS.iter().find(|(config, _)| config.name == name).map_or(CopyClass::Ordinary, |(_, class)| *class)
 }
 
 /// A group config by name.

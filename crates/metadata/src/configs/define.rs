@@ -1,5 +1,7 @@
 //! Config definitions, and the builders that the config tables use.
 
+use super::copy_class::CopyClass;
+
 /// One setting.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ConfigDef {
@@ -172,6 +174,11 @@ impl ConfigDef {
     pub(super) const fn doc(mut self, documentation: &'static str) -> Self {
         self.documentation = documentation;
         self
+    }
+
+    /// Ends a topic config's definition. The class is no field, because programs may construct a [`ConfigDef`].
+    pub(super) const fn copied_as(self, class: CopyClass) -> (Self, CopyClass) {
+        (self, class)
     }
 }
 

@@ -1,24 +1,13 @@
 //! Which configs of a mirrored topic belong to this cluster, and which follow the source.
 
+use crate::configs::copy_class;
 use crate::image::ConfigImage;
 
 /// Whether a topic config is about this cluster's brokers or its object store. It can be set on a mirrored topic, and the
 /// source can at most give it a first value.
 #[must_use]
 pub fn is_local_config(name: &str) -> bool {
-    matches!(
-        name,
-        "leader.replication.throttled.replicas"
-            | "follower.replication.throttled.replicas"
-            | "local.retention.bytes"
-            | "local.retention.ms"
-            | "remote.copy.lag.bytes"
-            | "remote.copy.lag.ms"
-            | "remote.log.copy.disable"
-            | "remote.storage.enable"
-            | "vltava.durability"
-            | "vltava.target.replication.factor"
-    )
+    copy_class(name).is_local()
 }
 
 /// The configs that a mirrored topic should have: those copied from the source, and the local ones among `current`.

@@ -1,37 +1,13 @@
 //! Decides which of a source topic's configs its copy gets.
 
 use vltava_metadata::ConfigImage;
-use vltava_metadata::configs::{ConfigSource, Configs, TieringConfig, topic_config};
+use vltava_metadata::configs::{ConfigSource, Configs, CopyClass, TieringConfig, copy_class, topic_config};
 use vltava_metadata::controller::{ConfigOperation, check_record_limit_enabled, check_topic_operations};
-use vltava_metadata::mirrors::is_local_config;
 use vltava_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use vltava_types::TopicId;
 
-/// These decide which records a topic accepts and keeps. They are copied even where the topic inherits them from its
-/// brokers. Otherwise a topic that keeps its records forever could lose them to this cluster's default retention.
-const INHERITED: [&str; 11] = [
-    "cleanup.policy",
-    "compression.type",
-    "delete.retention.ms",
-    "max.compaction.lag.ms",
-    "max.message.bytes",
-    "message.timestamp.after.max.ms",
-    "message.timestamp.before.max.ms",
-    "message.timestamp.type",
-    "min.compaction.lag.ms",
-    "retention.bytes",
-    "retention.ms",
-];
-
-/// The local configs that a copy begins with. They decide how much of a tiered topic stays on the brokers' disks.
-const LOCAL_TIER: [&str; 4] =
-    ["local.retention.bytes", "local.retention.ms", "remote.copy.lag.bytes", "remote.copy.lag.ms"];
-
 /// The value of `local.retention.*` that keeps all records on the disks.
 const AS_RETENTION: &str = "-2";
-
-/// It would let this cluster lose the history of the copy.
-const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 
 /// Returns the configs to set, and those that cannot be set with the reasons. `tiering` fails with the reason why this
 /// cluster cannot tier a copy.
@@ -51,15 +27,16 @@ pub fn choose(
         }
         _ => {}
     }
-    let is_copied = |name: &str| match LOCAL_TIER.contains(&name) {
-        true => is_tiered,
-        false => !is_local_config(name) && name != DELETE_ON_DISABLE,
+    let is_copied = |name: &str| match copy_class(name) {
+        CopyClass::LocalTier => is_tiered,
+        CopyClass::RemoteDeletion => false,
+        class => !class.is_local(),
     };
     for entry in source.iter().filter(|entry| is_copied(&entry.name)) {
         let (name, Some(value)) = (entry.name.as_str(), entry.value.as_deref()) else { continue };
         let default = || here.topic_value(TopicId::ZERO, name).and_then(|default| default.value).unwrap_or_default();
         let is_wanted = entry.config_source == ConfigSource::DynamicTopic.code()
-            || (INHERITED.contains(&name) && value != default())
+            || (copy_class(name).is_default_mirrored() && value != default())
             || (name.starts_with("local.retention.") && value != AS_RETENTION && default() == AS_RETENTION)
             || (name == "min.insync.replicas" && value.parse::<i32>().ok() > default().parse().ok());
         if !is_wanted {

@@ -6,6 +6,7 @@ use futures::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use vltava_host::clock;
 use vltava_host::schedule::Stopwatch;
+use vltava_metadata::configs::{copy_class, topic_configs};
 use vltava_metadata::remote::{Generation, RestoreState, StoreId};
 use vltava_metadata::{ClusterImage, ConfigResource};
 use vltava_types::{TimestampMs, TopicId, TopicPartition};
@@ -14,8 +15,6 @@ use crate::layout;
 use crate::node::Node;
 use crate::store::{Listing, Store, StoreError};
 
-/// With other defaults for these, a new cluster would delete restored records.
-const RETENTION_CONFIGS: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
 const CONCURRENT_WRITES: usize = 8;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,7 +25,7 @@ pub struct TopicDocument {
     pub id: String,
     pub replication_factor: i16,
     pub configs: BTreeMap<String, String>,
-    /// The cluster's values of [`RETENTION_CONFIGS`].
+    /// The cluster's defaults for the configs that could delete restored records.
     pub defaults: BTreeMap<String, String>,
     /// For each partition. `None` before its first upload or deletion.
     pub start_offsets: Vec<Option<i64>>,
@@ -109,11 +108,12 @@ pub async fn has_objects(store: &dyn Store, directory: &str, mut listing: Listin
     Ok(!listing.objects.is_empty())
 }
 
-/// The cluster's values of [`RETENTION_CONFIGS`].
+/// The cluster's defaults for the configs that could delete restored records.
 pub fn defaults(node: &Node, image: &ClusterImage) -> BTreeMap<String, String> {
     let configs = node.config.with_image(image);
     let entry = |name: &str| Some((name.to_owned(), configs.topic_value(TopicId::ZERO, name)?.value?));
-    RETENTION_CONFIGS.into_iter().filter_map(entry).collect()
+    let names = topic_configs().iter().map(|config| config.name);
+    names.filter(|name| copy_class(name).is_default_saved()).filter_map(entry).collect()
 }
 
 impl TopicDocument {

@@ -7,6 +7,7 @@ use vltava_admin_messages::tiering::Failure;
 use vltava_admin_messages::tiering::restore::{Options, PartitionReport, Plan, State};
 use vltava_host::clock;
 use vltava_metadata::ClusterImage;
+use vltava_metadata::configs::{CopyClass, copy_class};
 use vltava_metadata::controller::CreateTopic;
 use vltava_metadata::controller::remote::{RemoteChange, RestoreTopic};
 use vltava_metadata::remote::{BackupSource, Generation, RestoreSource, gaps};
@@ -23,13 +24,6 @@ use crate::{catalog, document};
 
 /// Covers the producer ids that the source assigned after it wrote the topic's document.
 const PRODUCER_ID_MARGIN: i64 = 1 << 32;
-
-/// These describe the source's brokers.
-const PLACEMENT_CONFIGS: [&str; 3] = [
-    "follower.replication.throttled.replicas",
-    "leader.replication.throttled.replicas",
-    "vltava.target.replication.factor",
-];
 
 /// What the source holds of a partition.
 pub(super) struct Survey {
@@ -216,7 +210,7 @@ fn configs(
     overrides: BTreeMap<String, String>,
 ) -> BTreeMap<String, String> {
     let inherited = document.defaults.iter().filter(|(name, value)| defaults.get(*name) != Some(value));
-    let own = document.configs.iter().filter(|(name, _)| !PLACEMENT_CONFIGS.contains(&name.as_str()));
+    let own = document.configs.iter().filter(|(name, _)| copy_class(name) != CopyClass::Placement);
     inherited.chain(own).map(|(name, value)| (name.clone(), value.clone())).chain(overrides).collect()
 }
 

@@ -6,7 +6,7 @@ use vltava_acl::AclBinding;
 use vltava_types::{ErrorCode, PartitionIndex, TopicPartition};
 
 use super::{SourceTopic, check_level_2, mirrored, push, refusal, unfinished};
-use crate::configs::TieringConfig;
+use crate::configs::{TieringConfig, copy_class};
 use crate::controller::configs::alter_resource;
 use crate::controller::draft::{Draft, error};
 use crate::controller::name_collisions::NameCollisions;
@@ -20,19 +20,10 @@ use crate::record::{ConfigResource, MetadataRecord};
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
 
-/// Resuming could not bring back the records that these let a topic lose.
-const DELETING_CONFIGS: [&str; 5] = [
-    CLEANUP_POLICY,
-    "delete.retention.ms",
-    "max.compaction.lag.ms",
-    "min.compaction.lag.ms",
-    "remote.log.delete.on.disable",
-];
-
 /// Whether a config of a mirrored topic can be changed in this cluster.
 #[must_use]
 pub fn is_config_alterable(name: &str, is_paused: bool) -> bool {
-    is_local_config(name) || (is_paused && !DELETING_CONFIGS.contains(&name))
+    is_local_config(name) || (is_paused && !copy_class(name).is_fixed_while_paused())
 }
 
 /// Refuses a change that the mirror would undo. A paused mirror allows it, so that an operator can handle an outage.
