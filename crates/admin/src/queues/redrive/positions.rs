@@ -36,14 +36,23 @@ pub struct Positions {
     /// A key has the dead-letter topic's id, the queue and the partition. A recreated topic is thus read from its start.
     topic_id: String,
     queue: String,
-    offsets: BTreeMap<i32, i64>,
-    origins: BTreeMap<i32, String>,
-    /// The last positions under other topic ids.
-    others: BTreeMap<i32, (i64, LastLetter)>,
-    /// The topic ids of those positions.
-    other_ids: BTreeMap<i32, String>,
+    own: BTreeMap<i32, Position>,
+    others: BTreeMap<i32, OtherPosition>,
     /// By topic id and partition.
     gaps: BTreeMap<(String, i32), String>,
+}
+
+struct Position {
+    offset: i64,
+    /// The [`ORIGINS`] header.
+    origins: String,
+}
+
+/// A partition's last position under another topic id.
+struct OtherPosition {
+    topic_id: String,
+    offset: i64,
+    last: LastLetter,
 }
 
 /// Tells a copy of the dead-letter topic from a recreated one.
@@ -54,18 +63,8 @@ struct LastLetter {
 
 impl Positions {
     pub fn new(queue: &str, dead_letter_topic: &str, topic_id: TopicId) -> Self {
-        let (topic, (offsets, origins, others, other_ids, gaps)) =
-            (format!("{dead_letter_topic}{REDRIVE_SUFFIX}"), Default::default());
-        Self {
-            topic,
-            topic_id: topic_id.to_string(),
-            queue: queue.to_owned(),
-            offsets,
-            origins,
-            others,
-            other_ids,
-            gaps,
-        }
+        let (topic, (own, others, gaps)) = (format!("{dead_letter_topic}{REDRIVE_SUFFIX}"), Default::default());
+        Self { topic, topic_id: topic_id.to_string(), queue: queue.to_owned(), own, others, gaps }
     }
 
     /// Reads up to the high watermark, and so waits for the outcome of open transactions.
@@ -97,12 +96,12 @@ impl Positions {
                 let offset = record.value.as_deref().map_or(Some(0), number).filter(|offset| *offset >= 0);
                 let malformed = || format!("offset {} of {} is not a position", record.offset, self.topic);
                 if topic_id == self.topic_id {
-                    self.offsets.insert(partition, offset.with_context(malformed)?);
-                    self.origins.insert(partition, header(&record, ORIGINS).unwrap_or_default().to_owned());
+                    let origins = header(&record, ORIGINS).unwrap_or_default().to_owned();
+                    self.own.insert(partition, Position { offset: offset.with_context(malformed)?, origins });
                 } else {
                     let offset = offset.unwrap_or(0);
-                    self.other_ids.insert(partition, topic_id.to_owned());
-                    self.others.insert(partition, (offset, LastLetter::of(&record, offset)));
+                    let last = LastLetter::of(&record, offset);
+                    self.others.insert(partition, OtherPosition { topic_id: topic_id.to_owned(), offset, last });
                 }
             }
         }
@@ -120,9 +119,10 @@ impl Positions {
         log: &Range<i64>,
         notices: &mut dyn Notices,
     ) -> anyhow::Result<i64> {
-        let (None, Some((offset, last))) = (self.offsets.get(&partition), self.others.get(&partition)) else {
-            return Ok(self.offsets.get(&partition).copied().unwrap_or(0));
-        };
+        if let Some(own) = self.own.get(&partition) {
+            return Ok(own.offset);
+        }
+        let Some(OtherPosition { offset, last, .. }) = self.others.get(&partition) else { return Ok(0) };
         if *offset <= log.end && log.contains(&last.offset) {
             let read = Reader::new(clients, topic, partition, last.offset..last.offset + 1)?.next().await?;
             if read.is_some_and(|(found, _)| found.first().is_some_and(|it| last.timestamps.contains(&it.timestamp))) {
@@ -164,13 +164,14 @@ impl Positions {
 
     /// `position` is that of [`Self::get`].
     pub fn origins(&self, partition: i32, position: i64) -> Origins {
-        Origins::new(position, self.origins.get(&partition).map_or("", String::as_str))
+        Origins::new(position, self.own.get(&partition).map_or("", |own| &own.origins))
     }
 
     /// The unsent offsets of the stored position that [`Self::get`] goes by.
     pub fn gaps(&self, partition: i32) -> &str {
-        let other = self.other_ids.get(&partition).filter(|_| !self.offsets.contains_key(&partition));
-        self.gaps.get(&(other.unwrap_or(&self.topic_id).clone(), partition)).map_or("", String::as_str)
+        let other = self.others.get(&partition).filter(|_| !self.own.contains_key(&partition));
+        let topic_id = other.map_or(&self.topic_id, |other| &other.topic_id);
+        self.gaps.get(&(topic_id.clone(), partition)).map_or("", String::as_str)
     }
 
     pub fn gaps_record(&self, partition: i32, gaps: String) -> ProducerRecord {

@@ -1,6 +1,6 @@
 //! Restores the record of a dead letter, from its copy or from its source partition.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
@@ -20,11 +20,33 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
 pub struct Sources {
-    topics: BTreeMap<String, Option<(TopicId, usize)>>,
-    /// The topics that are hidden from the user.
-    denied: BTreeSet<String>,
+    topics: BTreeMap<String, Topic>,
     /// The last fetch and its first offset. Dead letters often come in runs.
     cached: Option<(Partition, Offset, Fetched)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Topic {
+    Found {
+        id: TopicId,
+        partitions: usize,
+    },
+    Missing,
+    /// It is hidden from the user.
+    Denied,
+}
+
+impl Topic {
+    async fn find(admin: &mut Admin, name: &str) -> anyhow::Result<Self> {
+        Ok(find_topic(admin, name).await?.map_or(Self::Missing, |(id, partitions)| Self::Found { id, partitions }))
+    }
+
+    const fn id(self) -> Option<TopicId> {
+        match self {
+            Self::Found { id, .. } => Some(id),
+            Self::Missing | Self::Denied => None,
+        }
+    }
 }
 
 impl Sources {
@@ -34,25 +56,25 @@ impl Sources {
         admin: &mut Admin,
         (topic, index): &Partition,
     ) -> anyhow::Result<Option<String>> {
-        if !self.topics.contains_key(topic) && !self.denied.contains(topic) {
+        if !self.topics.contains_key(topic) {
             admin.restart_time_limit();
-            match find_topic(admin, topic).await {
-                Err(error) if is_denied(&error) => _ = self.denied.insert(topic.clone()),
-                found => _ = self.topics.insert(topic.clone(), found?),
-            }
+            let found = match Topic::find(admin, topic).await {
+                Err(error) if is_denied(&error) => Topic::Denied,
+                found => found?,
+            };
+            self.topics.insert(topic.clone(), found);
         }
-        if self.denied.contains(topic) {
-            return Ok(Some(format!("the user lacks Read and Write on {}", topic.escape_debug())));
-        }
-        let exists =
-            self.topics[topic].is_some_and(|(_, count)| usize::try_from(*index).is_ok_and(|index| index < count));
-        Ok((!exists).then(|| format!("{}-{index} does not exist", topic.escape_debug())))
+        Ok(match self.topics[topic] {
+            Topic::Found { partitions, .. } if usize::try_from(*index).is_ok_and(|index| index < partitions) => None,
+            Topic::Found { .. } | Topic::Missing => Some(format!("{}-{index} does not exist", topic.escape_debug())),
+            Topic::Denied => Some(format!("the user lacks Read and Write on {}", topic.escape_debug())),
+        })
     }
 
     /// The present id of the topic, unless [`Self::refuse_missing`] refuses the partition.
     pub async fn topic_id(&mut self, admin: &mut Admin, partition: &Partition) -> anyhow::Result<Option<TopicId>> {
         let refusal = self.refuse_missing(admin, partition).await?;
-        Ok(self.topics.get(&partition.0).copied().flatten().filter(|_| refusal.is_none()).map(|(id, _)| id))
+        Ok(self.topics[&partition.0].id().filter(|_| refusal.is_none()))
     }
 
     /// The inner error says why the record can never be sent. It gets a new timestamp, or retention might delete it at once.
@@ -65,7 +87,7 @@ impl Sources {
         offset: Offset,
     ) -> anyhow::Result<Result<ProducerRecord, String>> {
         let (topic, index) = partition;
-        let is_recreated = |id: &str| self.topics[topic].is_some_and(|(current, _)| current.0.to_string() != id);
+        let is_recreated = |id: &str| self.topics[topic].id().is_some_and(|current| current.0.to_string() != id);
         if !letter.is_copy && letter.topic_id.is_some_and(is_recreated) {
             return Ok(Err(format!("it has no copy, and its record was in an earlier topic named {topic}")));
         }
@@ -101,7 +123,7 @@ impl Sources {
             // The fetch named the topic, not its id.
             let (topic, _) = partition;
             ensure!(
-                find_topic(admin, topic).await? == self.topics[topic],
+                Topic::find(admin, topic).await? == self.topics[topic],
                 "{topic} has changed; run the command again"
             );
         }
