@@ -2,6 +2,8 @@
 //! the [`inventory`] of a cluster's state.
 //!
 //! `vltava-admin` has the clients of these requests, and re-exports the types. They are not a stable interface.
+//!
+//! Invariant: what `broker`, `mirror` and `remote` share with the tools is here, so that they do not depend on `admin`.
 
 pub mod balancer;
 pub mod inventory;

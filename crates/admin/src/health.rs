@@ -1,6 +1,8 @@
 //! What is wrong with a cluster or puts it at risk, worst first, with the commands that fix it.
 //!
 //! [`collect`] takes a snapshot of the cluster, its [`Facts`], and changes nothing. The [`Verdict`] is a pure function of them.
+//!
+//! Invariant: only the [`Verdict`] calls a cluster healthy. The doctor and the console present it.
 
 mod collection;
 mod diagnosis;

@@ -1,6 +1,11 @@
 //! What an operator can ask of a cluster, or do to it. The command line and the console only present it.
 //!
 //! The messages that brokers answer are re-exported from `vltava-admin-messages`. The types of this crate are not a stable interface.
+//!
+//! Invariant: `vltava-cli` parses and prints, and `vltava-console` routes and renders. Neither matches on an error's
+//! wording.
+//!
+//! The folder `aliases` holds three deprecated packages that re-export modules of this crate. No crate uses them.
 
 pub mod balancer;
 pub mod failures;

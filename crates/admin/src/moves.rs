@@ -1,5 +1,7 @@
 //! Moves replicas between brokers, on a cluster without a [`crate::balancer`]. A drain or a rebalance plans the moves,
 //! and an [`Execution`] carries them out.
+//!
+//! The planner is the balancer's, and runs in the command.
 
 mod assignment;
 pub mod drain;

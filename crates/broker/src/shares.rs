@@ -4,6 +4,11 @@
 //! machine, and its task (`driver`) stores the state with the group's coordinator, expires locks and writes dead letters.
 //!
 //! Lock order: the sessions, one session's partitions, the hosted partitions, one hosted partition.
+//!
+//! Invariants:
+//! - An acknowledgement is answered after its state is replicated, and only the last leader to load a state may write
+//!   it.
+//! - A failed record is finished only after its dead letter is replicated, unless the group has no dead-letter topic.
 
 mod dead_letters;
 pub(crate) mod delivery;

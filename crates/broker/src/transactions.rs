@@ -2,6 +2,10 @@
 //!
 //! `verification` runs before the first append of a transaction, `completion` drives a decided transaction to its end,
 //! and `markers` is the leader's side of that. `peers` carries the calls, to this broker or over gRPC.
+//!
+//! A coordinator replicates a transaction's partitions before their leaders append its first record. It answers EndTxn
+//! once the outcome is replicated. It then sends markers until each is below the high watermark, and a new coordinator
+//! resumes there.
 
 mod completion;
 mod markers;

@@ -1,4 +1,7 @@
 //! The built-in Connect connectors. They implement the traits of `vltava-connect-api`, and know nothing of the worker.
+//!
+//! Invariant: they use only what any connector can: that crate and the converters. The worker names them only in
+//! `Plugins::built_in`.
 
 mod cdc;
 mod file;

@@ -6,6 +6,8 @@
 //!
 //! The API serves these pages only and may change with any release. Its 64-bit numbers are decimal strings, because
 //! JavaScript would round them. An error is a status with a message in plain text.
+//!
+//! The pages are plain ES modules in `assets`, without a build step. Charts use uPlot, vendored with its MIT licence.
 
 mod api;
 mod assets;

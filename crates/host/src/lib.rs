@@ -5,6 +5,8 @@
 //! that a whole cluster runs in one process on one thread, from a seed (ADR 2).
 //!
 //! Timers (`tokio::time`) and channels (`tokio::sync`) need no seam: the simulator drives tokio's own clock.
+//!
+//! `clippy.toml` forbids the direct calls. Calls that only Linux has are in `os`, each with a fallback.
 
 // The one place that may reach the machine directly.
 #![allow(clippy::disallowed_methods)]

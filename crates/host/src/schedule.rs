@@ -2,6 +2,8 @@
 //!
 //! Jobs run on a clock of their own, which keeps pace with the monotonic clock. Nothing else reads it, so a test can
 //! preload a library that advances it by hours while heartbeats and leases stay on real time (ADR 30).
+//!
+//! Invariant: every periodic job of a broker waits here, and decides what is due from stored state.
 
 use std::collections::BTreeMap;
 use std::pin::pin;

@@ -1,4 +1,6 @@
 //! Stretches a failure detector's timeout while heartbeats keep arriving late (ADR 24).
+//!
+//! Invariant: observed delays postpone elections and fencing, but never lengthen a lease.
 
 use std::collections::VecDeque;
 

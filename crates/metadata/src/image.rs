@@ -1,4 +1,6 @@
 //! The cluster's metadata at one offset. A published image is immutable, and stays valid when newer ones appear.
+//!
+//! Its large maps are persistent (`ImageMap`). Readers follow them with `changes_since` instead of scanning them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -8,6 +8,12 @@
 //!   which topics' schema ids are safe here, and `inventory` finds what is left behind.
 //!
 //! Only `source` opens connections to the source, and it sends nothing that writes.
+//!
+//! The image holds each mirror's settings, its topics' phases and its stopped partitions.
+//!
+//! Invariant: a mirrored log receives only the source's batches, apart from offsets that the source has deleted and
+//! transactions without a marker. That holds until a forced promotion aborts its open transactions and skips schema
+//! ids. The phase is checked under the partition lock.
 
 mod assessment;
 mod cursor;

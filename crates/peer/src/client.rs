@@ -1,4 +1,6 @@
 //! Calls and probes to other nodes.
+//!
+//! Invariant: a call to a known node names it, and accepts no other node's answer ([`NodeChannel`]).
 
 use std::future::Future;
 use std::io;

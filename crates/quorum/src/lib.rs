@@ -7,6 +7,8 @@
 //! topics. `log_store` explains their crash safety, `formation` the first start, and `identity` and `history` the
 //! protection against lost disks.
 //!
+//! Invariant: no passing condition is an error to OpenRaft, and its main loop waits for the disk only where ADR 3 says.
+//!
 //! # Failover time
 //!
 //! If the Raft leader becomes unreachable without closing its connections, writes to the partitions that its broker

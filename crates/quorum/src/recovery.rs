@@ -1,5 +1,7 @@
 //! Replaces the metadata log of a stopped node, after a majority of the voters has lost its disks (ADR 21).
 //!
+//! Invariant: a recovered quorum is a new formation. It reuses no epoch or producer id, and trusts no ISR.
+//!
 //! # Crash safety
 //!
 //! 1. The new log is built in a staging directory beside the old one. Its state file is written last.

@@ -6,6 +6,8 @@
 //! - `records`, `state` and `decide` are pure: the format of the log, its replay, and the rules for changes.
 //! - `log` sends Kafka requests, `reader` follows the log, and `writer` appends to it.
 //! - `server`, `login` and `api` serve HTTP. `validation` answers the broker's questions about produced records.
+//!
+//! Invariant: a read writes nothing and creates no topic.
 
 mod api;
 mod contexts;

@@ -3,6 +3,8 @@
 //! The broker on duty (`coordinator`) leads every broker (`participant`) through the `steps` of a backup point. Each
 //! leader uploads what its partitions have gained (`copy`, as `plan` decides). `point` is the stored format, and `expiry`
 //! deletes what no point within the grace period needs.
+//!
+//! Invariant: a backup point delays only commits of transactions, and each broker ends that pause by its own timer.
 
 pub(crate) mod coordinator;
 mod copy;

@@ -3,6 +3,9 @@
 //! A backup or a copy of the disks has the same directory. [`claims`] detects a second writer, which stops, and `holds`
 //! vetoes the deletion of its segments. It continues only after one of the operator's `commands`. `marks` protects an
 //! original that is stopped.
+//!
+//! Invariant: a broker uploads, and deletes objects or uploaded records, only under a claim that is newer than its
+//! process.
 
 mod checker;
 mod claims;

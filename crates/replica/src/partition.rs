@@ -12,6 +12,8 @@
 //! - `evidence` reports the log to elections, and guards its records against a leader that lacks them.
 //! - `maintenance`, `cleaning` and `relocation` do retention, checkpoints and flushes; compaction; and moves between
 //!   disks.
+//!
+//! An idle partition gets no timer ticks, and its files are closed while unused.
 
 mod append;
 mod authority;

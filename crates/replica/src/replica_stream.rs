@@ -11,6 +11,8 @@
 //!
 //! A subscription that is catching up waits for the follower's grants, and for its throttles (KIP-73). It waits outside
 //! the backlog and does not delay the others.
+//!
+//! Invariant: only this stream changes a leader's view of a follower. A client's Fetch as a follower is rejected.
 
 mod lane;
 mod sender;

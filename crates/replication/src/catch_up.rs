@@ -3,6 +3,8 @@
 //! A leader reports its [`Demand`], and sends committed records to a replica outside the ISR only against a [`Grant`].
 //! It ends each grant with a [`Settlement`], behind the records. The time from grant to settlement is a round trip plus
 //! every queue on the way, and the follower's [`Budget`] keeps the queues' part short, as LEDBAT does (RFC 6817).
+//!
+//! Invariant: in-sync replicas never wait for a grant. One [`Budget`] for each broker paces the others.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,8 @@
 //! An [`Acceptor`] serves one listener and a [`Connector`] opens connections. Both read key stores and trust stores in
 //! PEM, PKCS12 or JKS form, and pick up changed files. Neither limits the time of a handshake: the caller does.
 //! rustls verifies certificates, except for two kinds that Java accepts and rustls does not; see `trust`.
+//!
+//! Invariant: a store that fails to reload never replaces the current one.
 
 mod acceptor;
 mod authority;

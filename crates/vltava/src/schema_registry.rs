@@ -1,4 +1,8 @@
 //! Runs the schema registry beside a broker. Every broker has one, for validation; it serves HTTP only with a listener.
+//!
+//! The registry reaches `_schemas` over the listener for nodes. This module connects it to the broker through the
+//! registry's `Host` and the broker's `schemas::Catalog`, so the broker and the simulator compile no schema library.
+//! `separate` runs the same registry with another `Host`.
 
 mod host;
 mod identity;

@@ -2,6 +2,8 @@
 //!
 //! ZooKeeper holds only a list of brokers ([`roster`]). An empty broker reads it to find the cluster ([`search`]), and
 //! the members keep it current ([`publisher`]). A member needs no ZooKeeper to start or to serve ([`stored`]).
+//!
+//! Invariant: no other module uses ZooKeeper.
 
 mod copies;
 mod ensemble;

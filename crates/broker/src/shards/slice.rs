@@ -1,4 +1,7 @@
 //! Limits how long a shard runs without yielding. Its thread also serves heartbeats, appends and other shards.
+//!
+//! Invariant: every loop of a shard is bounded by a slice, and periodic jobs over all groups or transactional ids run
+//! in rounds.
 
 use tokio::time::{Duration, Instant};
 use vltava_host::task;

@@ -1,5 +1,7 @@
 //! Creates the internal topics of streams groups in the background. A heartbeat does not wait for the controller, because
 //! its connection also carries the member's commits. Later heartbeats report the failures.
+//!
+//! The topics are created with the member's permissions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! Connect's dates and times, and their text. All are in UTC and in the Gregorian calendar.
+//!
+//! Invariant: a time's unit and zone are in its schema (`TimeType`). `TimeType::convert` decides whether another type
+//! holds it, for converters and sinks alike.
 
 mod format;
 mod parse;

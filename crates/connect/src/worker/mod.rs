@@ -1,4 +1,7 @@
 //! The worker: its connectors and their life cycles, in one process ([`standalone`]) or in a group ([`distributed`]).
+//!
+//! Invariant: a record arrives intact, goes to a dead-letter topic, or stops its task with its position and the cause.
+//! A loss that cannot be prevented is reported.
 
 mod accepted;
 mod alter_offsets;

@@ -2,6 +2,10 @@
 //!
 //! The `machine` decides, and is pure. `postgres` carries out its steps, and hands rows to `records`, which converts
 //! their `values`. The `source` joins them to the worker.
+//!
+//! One offset holds all its state, including that of each table.
+//!
+//! Invariant: a replication slot is confirmed only up to offsets that the worker has committed (`Source::on_commit`).
 
 mod machine;
 mod postgres;

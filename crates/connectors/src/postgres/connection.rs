@@ -2,6 +2,8 @@
 //!
 //! A pooler such as PgBouncer lends a server session for one transaction, and then to any other application. So a pooled
 //! connection leaves nothing in a session: its settings are local to each transaction, and it prepares no statement.
+//!
+//! Invariant: behind a pooler, the sink ends no session.
 
 pub(super) mod claim;
 pub(super) mod database;

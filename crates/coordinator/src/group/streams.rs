@@ -4,6 +4,9 @@
 //! copy of its group, the difference becomes the decision's records, and only their replay changes the stored group.
 //!
 //! The coordinator creates no topics. A heartbeat's result lists the missing internal topics for the broker.
+//!
+//! Invariant: a task is assigned as active only while no other member holds it as active, and in any role only while no
+//! other member of its process holds it.
 
 mod assignor;
 mod describe;

@@ -1,4 +1,7 @@
 //! Dynamic configs that are stored although they have no effect, and the security settings that may not be ignored.
+//!
+//! Invariant: a config that brokers do not apply is stored with a warning, or rejected if ignoring it could weaken
+//! security. [`Ignored`] decides that for the controller, the log, the tools and the doctor.
 
 use super::define::ConfigDef;
 use super::{broker_config, group_config, topic_config};

@@ -8,6 +8,8 @@
 //! A new leader must not decide on stale metadata, so it first commits a `NoOp` in its own term. Once that is applied,
 //! so is every entry that an earlier leader committed. An entry has no effect in any term other than the one in which
 //! it was decided.
+//!
+//! A heartbeat that changes nothing needs only confirmed leadership.
 
 use std::sync::Arc;
 use std::time::Duration;

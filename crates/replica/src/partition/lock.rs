@@ -1,4 +1,7 @@
 //! The lock of a partition, whose holder may be waiting for a disk.
+//!
+//! A hanging disk stalls only the connections and replica streams that use its partitions. The exception is an
+//! unbuffered append, as in `page-cache` mode, which blocks its data thread.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;

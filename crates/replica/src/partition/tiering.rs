@@ -2,6 +2,8 @@
 //!
 //! Storage and replication know only the local log, and their log start offset is the local one. Clients see the remote
 //! log's. Nothing here waits for the object store.
+//!
+//! Invariant: an election never shortens a remote log. A new leader that lacks its records continues after them.
 
 use std::borrow::Cow;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,6 @@
 //! The long-running jobs of a broker, and their schedule.
+//!
+//! Invariant: a job holds only the parts that it uses, never the `ReplicaManager`.
 
 pub(super) mod checkpoints;
 pub(super) mod cleaner;

@@ -1,4 +1,7 @@
 //! What a leader owes to its predecessor, and who could succeed it (ADR 23).
+//!
+//! Invariant: a working leader is replaced only after it has waited for its successors, unless it asks for that because
+//! it is cut off or slow (ADR 28).
 
 use std::collections::BTreeSet;
 

@@ -5,6 +5,8 @@
 //! - an X.509 version 1 certificate that a trusted authority signed directly. It has no extensions to check.
 //!
 //! For those, libraries check the signature and the dates, and [`host_name`] checks the name.
+//!
+//! Invariant: no other module decides on trust, and a trusted leaf issues nothing.
 
 use std::collections::HashSet;
 use std::sync::{Arc, LazyLock};

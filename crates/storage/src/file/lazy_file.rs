@@ -7,6 +7,8 @@
 //!
 //! A file's last bytes may be only in its [`Tail`]. A [`FileReader`] sees them, and [`LazyFile::handle`] and every sync
 //! write them first.
+//!
+//! Invariant: the tail is also written before any direct write, and is truncated with the file.
 
 mod buffered;
 mod shared;

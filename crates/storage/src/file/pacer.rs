@@ -2,6 +2,8 @@
 //!
 //! Checkpoints, deletion, compaction, the scrub, catch-up and uploads work in small steps, and pause after each for as
 //! long as [`rate::Rate`] decides.
+//!
+//! Invariant: pacing never makes background work slower than the producers.
 
 mod rate;
 

@@ -9,6 +9,10 @@
 //! - Compaction changes neither the offset, timestamp or bytes of a retained record, nor the offset range of a batch.
 //! - A tombstone is never removed before the records that it deletes. Segments are cleaned oldest first, and an
 //!   interrupted pass is repeated from the same first dirty offset.
+//! - A tombstone is removed only if its key was mapped since the log was opened. A checkpoint that is too high
+//!   therefore revives no deleted value.
+//!
+//! Every replica compacts its own log, from a snapshot of the segments.
 
 mod gaps;
 mod groups;

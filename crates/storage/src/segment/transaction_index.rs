@@ -10,6 +10,8 @@
 //! Kafka's format has no checksum, and a lost entry would expose aborted records. So one more file lists every index
 //! with its CRC. If the two disagree, after corruption or a crash between the writes, the index is rebuilt from the
 //! log. A log without aborted transactions has none of these files.
+//!
+//! Invariant: neither an entry nor an earlier producer snapshot outlives a marker that compaction removes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;

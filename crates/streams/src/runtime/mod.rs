@@ -2,6 +2,13 @@
 //!
 //! The instance has a thread for its tasks and one for its sockets and heartbeats, so that neither slow operators nor
 //! the state file block the caller's runtime.
+//!
+//! State passes through a write-back cache to the changelog at each commit, and only then to the local store, together
+//! with its changelog offset. The store therefore holds committed state only. The work for one record is rolled back if
+//! it fails.
+//!
+//! Invariant: a record arrives intact, goes to a dead-letter topic, or stops its task with its position and the cause.
+//! A loss that cannot be prevented is reported.
 
 mod engine;
 mod input;

@@ -1,6 +1,8 @@
 //! `vltava cluster --control`: a test kills, pauses and restarts brokers through standard input.
 //!
 //! Each line is a command, and gets one line of JSON: the broker's `node_id`, or an `error`.
+//!
+//! The Python and npm packages in `deploy/packages` only speak this protocol.
 
 use std::io::{BufRead as _, Read as _};
 use std::time::Duration;

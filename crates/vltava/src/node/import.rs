@@ -7,6 +7,8 @@
 //! 4. The other nodes see it run. They link their logs, and join with empty metadata logs.
 //!
 //! The metadata directory is completed last. Until then, each start repeats these steps.
+//!
+//! `vltava_kraft` makes the decisions, and `vltava_storage::import` links the segments.
 
 mod answers;
 mod comparison;

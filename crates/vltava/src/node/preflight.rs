@@ -1,4 +1,7 @@
 //! Read-only checks of a node's directories. A node that fails them has changed nothing on disk.
+//!
+//! Invariant: a node whose journal volume is missing, unreadable or outdated exits until the operator confirms the
+//! loss.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

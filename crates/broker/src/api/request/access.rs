@@ -3,6 +3,8 @@
 //! Every handler's file has a constant `ACCESS`, and the dispatch table does not compile without it. What concerns the
 //! whole request is checked here, so that a denied request never reaches its handler. What concerns single topics or
 //! groups is declared here and checked by the handler, which reports it per resource.
+//!
+//! Invariant: a name is authorized before it is looked up.
 
 use std::ops::Deref;
 use std::sync::Arc;

@@ -3,6 +3,8 @@
 //!
 //! A request's memory has two parts. [`estimate`] derives the first from the request's shape. The second is the stored
 //! state that its response repeats, which its handler charges to the [`Budget`]. docs/reference/limits.md states the limits.
+//!
+//! Invariant: a handler charges that state before it changes anything.
 
 mod error_responses;
 

@@ -3,6 +3,9 @@
 //!
 //! A worker can lose a task without knowing it, so each start of a task fences its predecessor: by a transactional id, by
 //! a producer [epoch](epochs), or in the sink's database. The assignment only keeps tasks from fencing each other.
+//!
+//! Invariant: a task fences before it reads its offsets, so no record's safety depends on the `assignment`, which is
+//! pure. `worker::follower` reads the group's three topics into images (ADR 27).
 
 mod assignment;
 mod config_image;

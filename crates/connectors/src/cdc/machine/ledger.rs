@@ -1,4 +1,6 @@
 //! Keeps the offset's state for each table: turns surveys and signals into backfills and gaps.
+//!
+//! Invariant: every difference between a table's stored state and the catalog becomes a backfill or a recorded gap.
 
 use std::collections::{BTreeMap, BTreeSet};
 
