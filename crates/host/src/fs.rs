@@ -222,6 +222,15 @@ pub fn is_file_system_sync_cheap() -> bool {
     }
 }
 
+/// The bytes of all file systems that wait in the page cache to be written. `None` if the platform does not report them.
+#[must_use]
+pub fn dirty_bytes() -> Option<u64> {
+    #[cfg(not(vltava_sim))]
+    return crate::os::dirty_bytes();
+    #[cfg(vltava_sim)]
+    return None;
+}
+
 /// Asks the system to start writing a range of a file to the disk. Only a hint: the next sync reports any error.
 pub fn start_writeback(file: &File, position: u64, bytes: u64) {
     #[cfg(not(vltava_sim))]
