@@ -15,7 +15,8 @@ pub(crate) fn empty_batch_at(offset: Offset, epoch: LeaderEpoch) -> Bytes {
 
 /// One for each epoch that ends in the gap. Without it, a replica that copies the log would end that epoch too early.
 pub(super) fn last_batches_of_epochs(epochs: &EpochCache, gap: Range<Offset>) -> impl Iterator<Item = Bytes> {
-    let first = epochs.entries().partition_point(|entry| entry.start_offset <= gap.start).saturating_sub(1);
-    let ending = epochs.entries()[first..].windows(2).take_while(move |pair| pair[1].start_offset <= gap.end);
+    let entries = if gap.is_empty() { &[] } else { epochs.entries() };
+    let first = entries.partition_point(|entry| entry.start_offset <= gap.start).saturating_sub(1);
+    let ending = entries[first..].windows(2).take_while(move |pair| pair[1].start_offset <= gap.end);
     ending.map(|pair| empty_batch_at(pair[1].start_offset.plus(-1), pair[0].epoch))
 }
