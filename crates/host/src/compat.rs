@@ -1,5 +1,7 @@
 //! Deprecated names that keep released programs compiling. Each is re-exported at its old path.
 
+pub mod ring;
+
 use std::future::Future;
 use std::io;
 

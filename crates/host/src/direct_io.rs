@@ -1,19 +1,63 @@
 //! Writes that bypass the page cache and are on disk when they complete (`O_DIRECT` with `O_DSYNC`).
 //!
-//! Other systems, some file systems and the simulator lack them. Callers then write and sync as usual.
+//! Other systems, some file systems and the simulator lack them. A [`DurableFile`] then writes and syncs as usual.
 
-#[cfg(all(target_os = "linux", not(feature = "portable"), not(vltava_sim)))]
-mod linux;
-#[cfg(any(not(target_os = "linux"), feature = "portable", vltava_sim))]
-mod unsupported;
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::sync::Arc;
 
-#[cfg(all(target_os = "linux", not(feature = "portable"), not(vltava_sim)))]
-pub use linux::{Ring, RingObserver, open};
-#[cfg(any(not(target_os = "linux"), feature = "portable", vltava_sim))]
-pub use unsupported::{Ring, RingObserver, open};
+#[expect(deprecated, reason = "keeps the old names at their old path")]
+pub use crate::compat::ring::{Ring, RingObserver};
+use crate::fs::{File, FileExt as _};
 
 /// The position, the length and the memory address of a direct write are multiples of this.
 pub const BLOCK_BYTES: usize = if cfg!(vltava_sim) { 512 } else { 4096 };
+
+/// The size of one write to the page cache. Larger ones create large pages, which each later write would dirty.
+const CACHED_WRITE_BYTES: usize = 16 << 10;
+
+/// A file whose writes are on disk when they return.
+#[derive(Debug)]
+pub struct DurableFile {
+    cached: Arc<File>,
+    direct: Option<File>,
+}
+
+impl DurableFile {
+    /// `cached` is an ordinary descriptor of the file at `path`.
+    #[must_use]
+    pub fn new(path: &Path, cached: Arc<File>) -> Self {
+        Self { cached, direct: open(path).ok() }
+    }
+
+    /// A write that lacked space can be repeated. Any other error counts as a failed sync.
+    #[cfg_attr(vltava_sim, track_caller)]
+    pub fn write_at(&mut self, blocks: &Blocks, position: u64) -> io::Result<()> {
+        match self.direct.as_ref().map(|file| file.write_all_at(blocks.bytes(), position)) {
+            Some(Err(error)) if error.kind() == ErrorKind::InvalidInput => self.direct = None,
+            Some(written) => return written,
+            None => {}
+        }
+        let mut pieces = blocks.bytes().chunks(CACHED_WRITE_BYTES).zip((position..).step_by(CACHED_WRITE_BYTES));
+        pieces.try_for_each(|(piece, position)| self.cached.write_all_at(piece, position))?;
+        // A sync may have dropped the pages even if it only lacked space, so its error loses that kind.
+        self.cached.sync_data().map_err(io::Error::other)
+    }
+}
+
+/// Opens an existing file for direct writes of [`Blocks`]. A file system without them rejects this call or each write,
+/// with [`ErrorKind::InvalidInput`].
+#[cfg(all(target_os = "linux", not(feature = "portable"), not(vltava_sim)))]
+pub fn open(path: &Path) -> io::Result<File> {
+    use std::os::unix::fs::OpenOptionsExt as _;
+    File::options().write(true).custom_flags(libc::O_DIRECT | libc::O_DSYNC).open(path)
+}
+
+/// Always fails.
+#[cfg(any(not(target_os = "linux"), feature = "portable", vltava_sim))]
+pub fn open(_path: &Path) -> io::Result<File> {
+    Err(ErrorKind::Unsupported.into())
+}
 
 /// Whole blocks at an aligned address.
 #[derive(Debug, Default)]

@@ -128,3 +128,8 @@ impl Throttle {
         self.0.pause(max_bytes_per_second)
     }
 }
+
+impl crate::Flusher {
+    #[deprecated(since = "0.1.5", note = "has no effect, because a thread always commits the journal")]
+    pub const fn use_io_uring(&self) {}
+}

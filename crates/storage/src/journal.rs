@@ -58,7 +58,6 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tokio::sync::Notify;
-use vltava_host::direct_io::Ring;
 use vltava_host::{fs, task};
 use vltava_types::{DirectoryId, Offset, TopicId};
 
@@ -233,21 +232,6 @@ impl Journal {
     pub(crate) fn has_spare_file(&self) -> bool {
         let active = self.active.load(Ordering::Relaxed);
         self.files[active].takes_commits() && self.files[1 - active].has_room_below(MAX_SPARE_PERCENT)
-    }
-
-    /// Like [`Journal::commit`], without blocking the thread. Returns `None` if that is not possible now, as when the
-    /// file must grow: call [`Journal::commit`] then.
-    pub(crate) async fn commit_on(
-        &self,
-        ring: &mut Ring,
-        appends: &[impl AsRef<JournalAppend>],
-    ) -> Result<Option<Commit>, StorageError> {
-        if self.volume.get().is_some() {
-            return Ok(None);
-        }
-        let active = self.active.load(Ordering::Relaxed);
-        let commit = self.files[active].commit_on(ring, appends, &self.releases).await?;
-        Ok(commit.inspect(|commit| self.on_commit(*commit, appends)))
     }
 
     fn on_commit(&self, commit: Commit, appends: &[impl AsRef<JournalAppend>]) {
@@ -457,37 +441,4 @@ fn sync_together(log_dir: &Path, files: usize) -> Result<bool, StorageError> {
     /// The simulator's directories are small, and both ways must be tested.
     const FEW: usize = if cfg!(vltava_sim) { 1 } else { 100 };
     if files <= FEW { Ok(false) } else { fs::sync_file_system(log_dir).at(log_dir) }
-}
-
-#[cfg(all(test, not(vltava_sim)))]
-mod tests {
-    use std::task::{Context, Waker};
-
-    use vltava_protocol::batch::BatchBuilder;
-    use vltava_types::{PartitionIndex, TimestampMs};
-
-    use super::*;
-    use crate::{LogDir, PartitionName};
-
-    #[tokio::test]
-    async fn a_truncation_does_not_wait_for_the_task_that_commits_through_io_uring() {
-        let Ok(mut ring) = Ring::new() else { return eprintln!("not tested: io_uring is not available") };
-        let root = tempfile::tempdir().unwrap();
-        let log_dir = LogDir::open(root.path()).unwrap();
-        log_dir.journal().enable(0);
-        log_dir.journal().maintain().await.unwrap();
-        let name = PartitionName::new("orders", PartitionIndex(0));
-        let mut log = log_dir.create(&name, TopicId::from_random([1; 16]), Arc::default()).unwrap();
-        log.set_journaled(true);
-        let mut batch = BatchBuilder::new();
-        batch.append(TimestampMs(1), None, Some(b"value"), &[]);
-        log.append_as_leader(&batch.build()).unwrap();
-        let appends = [log.begin_flush().unwrap()];
-        let mut commit = Box::pin(log_dir.journal().commit_on(&mut ring, &appends));
-        let is_pending = commit.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending();
-
-        assert_eq!(log.truncate_to(Offset(0)).unwrap(), Offset(0));
-        assert!(!is_pending || commit.await.unwrap() == Some(Commit::Durable));
-        assert_eq!(JournalContents::read(root.path()).unwrap().missing_from_segments("orders-0").unwrap(), None);
-    }
 }

@@ -555,7 +555,7 @@ const GENERAL: &[ConfigDef] = &[
         .doc("The ids of Kafka's nodes whose disks are gone for good, so that an import does not wait for them."),
     boolean("vltava.io.uring.enable", "true", Low)
         .honoured()
-        .doc("Whether a broker with one log directory and no journal volume commits through io_uring, where available."),
+        .doc("Has no effect. A thread commits the journal."),
     boolean("vltava.write.buffer.enable", "true", Low)
         .honoured()
         .doc("Whether small appends reach their segments in large pieces, which reserves 64 MiB in each log directory."),

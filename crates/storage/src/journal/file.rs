@@ -4,17 +4,14 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
-use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex, MutexGuard};
-use vltava_host::direct_io::{Ring, RingObserver};
+use parking_lot::Mutex;
 use vltava_host::fs;
-use vltava_host::task::block_in_place;
 use vltava_types::Offset;
 
 use super::format::{self, End, FIRST_ENTRY_POSITION};
 use super::volume::Volume;
-use super::writer::{MIN_BYTES, Write, Writer};
+use super::writer::{MIN_BYTES, Writer};
 use super::{Commit, JournalAppend, live_files};
 use crate::StorageError;
 use crate::error::AtPath;
@@ -28,20 +25,14 @@ const FREE_SPACE_FACTOR: u64 = 32;
 /// The same, where no segment needs that space.
 const OWN_VOLUME_FREE_SPACE_FACTOR: u64 = 4;
 
-/// How often a thread that waits for a [`RingWrite`] asks the kernel whether it has ended.
-const RING_POLL_INTERVAL: Duration = Duration::from_millis(10);
-
 /// The segments of one log that have live entries, by base offset. `None` for one that needs no further sync.
 type Segments = BTreeMap<Offset, Option<Arc<LazyFile>>>;
 
 #[derive(Debug)]
 pub(super) struct JournalFile {
     path: PathBuf,
-    /// `None` while the file does not exist. Held over blocking writes and syncs: see [`JournalFile::lock`].
+    /// `None` while the file does not exist. Held over blocking writes and syncs.
     open: Mutex<Option<OpenFile>>,
-    write_ended: Condvar,
-    /// The threads that wait for `write_ended`. No further [`RingWrite`] begins meanwhile, or they could starve.
-    waiters: AtomicU64,
     /// The file takes no commits until it is created or recycled. Changed only under the lock of `open`.
     is_sealed: AtomicBool,
     /// How much of the file's largest size its entries take.
@@ -59,28 +50,12 @@ struct OpenFile {
     max_size: u64,
     /// Whether [`live_files`] has the salt. It may lag by only one recycling.
     is_recorded: bool,
-    /// Set while a [`RingWrite`] has the file, although the lock is free.
-    ring: Option<RingObserver>,
-}
-
-/// Keeps others from the file while a task awaits a write.
-struct RingWrite<'a> {
-    file: &'a JournalFile,
-    has_completed: bool,
 }
 
 impl JournalFile {
     pub fn new(path: PathBuf) -> Self {
         let is_sealed = AtomicBool::new(true);
-        Self {
-            path,
-            open: Mutex::default(),
-            write_ended: Condvar::new(),
-            waiters: AtomicU64::new(0),
-            is_sealed,
-            used_percent: AtomicU8::new(0),
-            logs: Mutex::default(),
-        }
+        Self { path, open: Mutex::default(), is_sealed, used_percent: AtomicU8::new(0), logs: Mutex::default() }
     }
 
     pub fn takes_commits(&self) -> bool {
@@ -102,7 +77,7 @@ impl JournalFile {
         if !self.takes_commits() {
             return Ok(Commit::NoSpace);
         }
-        let mut open = self.lock();
+        let mut open = self.open.lock();
         let Some(open) = open.as_mut().filter(|_| self.takes_commits()) else { return Ok(Commit::NoSpace) };
         let needed_size = open.size_for(appends);
         if open.max_size < needed_size {
@@ -111,56 +86,21 @@ impl JournalFile {
         if let Err(error) = open.writer.grow_to(needed_size) {
             return self.outcome_of(Err(error));
         }
-        let Some(write) = self.prepare(open, appends, releases) else { return Ok(Commit::Stale) };
-        self.outcome_of(open.writer.write_durably(write))
+        if !self.track(open, appends, releases) {
+            return Ok(Commit::Stale);
+        }
+        self.used_percent.store((needed_size * 100 / open.max_size) as u8, Ordering::Relaxed);
+        self.outcome_of(open.writer.append(appends))
     }
 
-    /// Like [`JournalFile::commit`], through io_uring. `None` if that would block; nothing has changed then.
-    pub async fn commit_on(
-        &self,
-        ring: &mut Ring,
-        appends: &[impl AsRef<JournalAppend>],
-        releases: &AtomicU64,
-    ) -> Result<Option<Commit>, StorageError> {
-        let (file, mut write) = {
-            let mut open = self.open.try_lock();
-            let Some(Some(open)) = open.as_deref_mut() else { return Ok(None) };
-            let is_free = open.ring.is_none() && self.waiters.load(Ordering::Relaxed) == 0;
-            let is_ready = is_free && self.takes_commits() && open.size_for(appends) <= open.writer.size;
-            let Some(file) = open.writer.direct.clone().filter(|_| is_ready) else { return Ok(None) };
-            open.writer.check_no_write_failed()?;
-            let Some(write) = self.prepare(open, appends, releases) else { return Ok(Some(Commit::Stale)) };
-            open.ring = Some(ring.observer());
-            (file, write)
-        };
-        let mut ring_write = RingWrite { file: self, has_completed: false };
-        let written = ring.write(&file, &mut write.blocks, write.position).await;
-        ring_write.has_completed = true;
-        let mut open = self.open.lock();
-        // The file is removed only after its segments are synced, which the caller may as well repeat.
-        let Some(OpenFile { writer, ring, .. }) = open.as_mut() else { return Ok(Some(Commit::NoSpace)) };
-        let written = match written {
-            Ok(false) if ring.is_some() => block_in_place(|| writer.write_durably(write)),
-            // Another thread has used the file since, and a second attempt could overwrite its bytes.
-            Ok(false) => Err(self.full()),
-            written => writer.on_written(write, written.map(drop)),
-        };
-        self.outcome_of(written).map(Some)
-    }
-
-    /// Records the logs of the appends, and encodes their entries. `None` if they are stale.
-    fn prepare(
-        &self,
-        open: &mut OpenFile,
-        appends: &[impl AsRef<JournalAppend>],
-        releases: &AtomicU64,
-    ) -> Option<Write> {
+    /// Records the logs of the appends. Returns false if they are stale.
+    fn track(&self, open: &mut OpenFile, appends: &[impl AsRef<JournalAppend>], releases: &AtomicU64) -> bool {
         // Under this lock, a concurrent release has either made the appends stale already, or will find their log in
         // `logs`.
         let mut logs = self.logs.lock();
         let releases = releases.load(Ordering::SeqCst);
         if appends.iter().map(AsRef::as_ref).any(|append| append.releases_seen != releases) {
-            return None;
+            return false;
         }
         for append in appends.iter().map(AsRef::as_ref) {
             let segments = logs.entry(Arc::clone(&append.log)).or_insert_with(|| {
@@ -170,13 +110,7 @@ impl JournalFile {
             let segment = &append.segment;
             segments.entry(segment.base_offset).or_default().get_or_insert_with(|| Arc::clone(segment.file()));
         }
-        drop(logs);
-        let write = open.writer.encode(
-            appends.iter().map(AsRef::as_ref),
-            appends.iter().map(AsRef::as_ref).map(format::append_bytes).sum::<u64>() as usize,
-        );
-        self.used_percent.store((open.writer.position * 100 / open.max_size) as u8, Ordering::Relaxed);
-        Some(write)
+        true
     }
 
     /// Seals the file if a write lacked space. On a copy-on-write file system, even an overwrite needs some.
@@ -201,7 +135,7 @@ impl JournalFile {
         for segment in segments.values().flatten() {
             segment.sync_data()?;
         }
-        let mut open = self.lock();
+        let mut open = self.open.lock();
         // The file may have been recycled meanwhile.
         let Some(open) = open.as_mut().filter(|_| self.holds(log)) else { return Ok(()) };
         open.writer.cancel(log)?;
@@ -215,7 +149,7 @@ impl JournalFile {
         let segment = self.logs.lock().get(log).and_then(|segments| segments.get(&base_offset)?.clone());
         let Some(segment) = segment else { return Ok(()) };
         segment.sync_data()?;
-        let _open = self.lock();
+        let _open = self.open.lock();
         // The key stays, so that a later release still cancels the entries.
         if let Some(tracked) = self.logs.lock().get_mut(log).and_then(|segments| segments.get_mut(&base_offset)) {
             *tracked = None;
@@ -225,13 +159,13 @@ impl JournalFile {
 
     /// Stops tracking all segments of a log, without a sync. Its entries stay live.
     pub fn forget_log(&self, log: &str) {
-        let _open = self.lock();
+        let _open = self.open.lock();
         self.logs.lock().get_mut(log).into_iter().flat_map(Segments::values_mut).for_each(|segment| *segment = None);
     }
 
     /// Seals the file if it has entries. Returns whether it has.
     pub fn seal_unless_empty(&self) -> bool {
-        let open = self.lock();
+        let open = self.open.lock();
         let has_entries = open.as_ref().is_some_and(|open| open.writer.position > FIRST_ENTRY_POSITION as u64);
         self.is_sealed.fetch_or(has_entries, Ordering::AcqRel);
         has_entries
@@ -239,7 +173,7 @@ impl JournalFile {
 
     /// Seals the file, and returns the segments that have live entries.
     pub fn seal(&self) -> Vec<Arc<LazyFile>> {
-        let _open = self.lock();
+        let _open = self.open.lock();
         self.is_sealed.store(true, Ordering::Release);
         self.logs.lock().values().flat_map(Segments::values).flatten().cloned().collect()
     }
@@ -264,7 +198,7 @@ impl JournalFile {
     ) -> Result<(), StorageError> {
         let factor = if volume.is_some() { OWN_VOLUME_FREE_SPACE_FACTOR } else { FREE_SPACE_FACTOR };
         let max_size = MAX_BYTES.min(usable_bytes / factor / MIN_BYTES * MIN_BYTES);
-        let mut open = self.lock();
+        let mut open = self.open.lock();
         if let Some(open) = open.as_mut().filter(|open| open.is_recorded) {
             open.writer.write_new_header()?;
             self.logs.lock().clear();
@@ -280,7 +214,7 @@ impl JournalFile {
             })?,
         };
         let max_size = max_size.max(writer.size);
-        let open = open.insert(OpenFile { max_size, writer, reserved_bytes: 0, is_recorded: false, ring: None });
+        let open = open.insert(OpenFile { max_size, writer, reserved_bytes: 0, is_recorded: false });
         live_files::record(log_dir, index, open.writer.salt)?;
         open.is_recorded = true;
         self.used_percent.store(0, Ordering::Relaxed);
@@ -297,14 +231,15 @@ impl JournalFile {
 
     /// The end of the entries. It waits for a commit in flight.
     pub fn end(&self) -> End {
-        self.lock()
+        self.open
+            .lock()
             .as_ref()
             .map_or(End::default(), |open| End { salt: open.writer.salt, position: open.writer.written })
     }
 
     /// Deletes the file, or its link. It must be sealed, and its segments synced.
     pub fn remove(&self) -> Result<(), StorageError> {
-        let mut open = self.lock();
+        let mut open = self.open.lock();
         if open.is_some() {
             fs::remove_if_present(&self.path).at(&self.path)?;
             *open = None;
@@ -313,49 +248,15 @@ impl JournalFile {
         Ok(())
     }
 
-    /// Locks the file once the kernel has no write to it. That must not depend on the writing task: the caller may hold
-    /// a partition's lock, for which all threads of that task's runtime wait.
-    fn lock(&self) -> MutexGuard<'_, Option<OpenFile>> {
-        let mut open = self.open.lock();
-        if open.as_ref().is_some_and(|open| open.ring.is_some()) {
-            self.waiters.fetch_add(1, Ordering::Relaxed);
-            block_in_place(|| {
-                while open.as_mut().is_some_and(OpenFile::is_being_written) {
-                    self.write_ended.wait_for(&mut open, RING_POLL_INTERVAL);
-                }
-            });
-            self.waiters.fetch_sub(1, Ordering::Relaxed);
-        }
-        open
-    }
-
     fn full(&self) -> StorageError {
         StorageError::Full { path: self.path.clone() }
     }
 }
 
 impl OpenFile {
-    fn is_being_written(&mut self) -> bool {
-        self.ring.take_if(|ring| ring.has_completion());
-        self.ring.is_some()
-    }
-
     /// The size that the file needs for these appends, if all their logs are new to it.
     fn size_for(&self, appends: &[impl AsRef<JournalAppend>]) -> u64 {
         let bytes = |append: &JournalAppend| format::append_bytes(append) + format::cancel_bytes(&append.log);
         self.writer.position + self.reserved_bytes + appends.iter().map(AsRef::as_ref).map(bytes).sum::<u64>()
-    }
-}
-
-impl Drop for RingWrite<'_> {
-    fn drop(&mut self) {
-        if let Some(open) = self.file.open.lock().as_mut() {
-            open.ring = None;
-            if !self.has_completed {
-                // The abandoned write could still overwrite a later cancel entry or header.
-                open.writer.fail();
-            }
-        }
-        self.file.write_ended.notify_all();
     }
 }

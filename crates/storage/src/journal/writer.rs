@@ -4,12 +4,10 @@
 //! metadata. A commit is one direct write of whole blocks. It repeats the earlier entries of its first block unchanged,
 //! as the page cache would, so a torn commit cannot damage them. The rare headers and cancel entries use the page cache.
 
-use std::io::{self, ErrorKind};
 use std::path::Path;
-use std::sync::Arc;
 
-use vltava_host::direct_io::{self, BLOCK_BYTES, Blocks};
-use vltava_host::fs::{self, File, FileExt};
+use vltava_host::direct_io::{BLOCK_BYTES, Blocks, DurableFile};
+use vltava_host::fs;
 use vltava_host::random;
 
 use super::JournalAppend;
@@ -24,17 +22,13 @@ pub(super) const MIN_BYTES: u64 = if cfg!(vltava_sim) { 2 << 10 } else { 1 << 20
 /// The file grows to a multiple of this size. The commit that needs the space waits for it.
 const STEP_BYTES: u64 = if cfg!(vltava_sim) { 1 << 10 } else { 128 << 10 };
 
-/// The size of one write of zeros to the page cache. Larger ones create large pages, which each commit would dirty.
-const FILL_WRITE_BYTES: usize = 16 << 10;
-
 /// The memory of a larger commit is not kept for the next one.
 const MAX_KEPT_BYTES: usize = 1 << 20;
 
 #[derive(Debug)]
 pub(super) struct Writer {
     file: LazyFile,
-    /// The same file, if its file system supports direct writes.
-    pub direct: Option<Arc<File>>,
+    durable: DurableFile,
     pub salt: u64,
     /// The end of the entries.
     pub position: u64,
@@ -46,22 +40,14 @@ pub(super) struct Writer {
     pub size: u64,
 }
 
-/// Blocks that are about to be written.
-pub(super) struct Write {
-    pub blocks: Blocks,
-    pub position: u64,
-    /// The salt and the end of its entries.
-    end: Option<(u64, u64)>,
-}
-
 impl Writer {
     pub fn create(path: &Path, directory: &Path) -> Result<Self, StorageError> {
         let (file, _) = LazyFile::create_or_open(path.to_owned())?;
         file.keep_open()?;
-        let direct = direct_io::open(path).ok().map(Arc::new);
+        let durable = DurableFile::new(path, file.descriptor()?);
         let mut writer = Self {
             file,
-            direct,
+            durable,
             salt: 0,
             position: 0,
             written: 0,
@@ -80,7 +66,7 @@ impl Writer {
         // Never zero, so that unused space does not match the salt.
         let salt = if self.salt == 0 { random::u64() | 1 } else { format::next_salt(self.salt) };
         let mut header = format::header(salt);
-        self.write_cached(&header, 0)?;
+        self.file.write_all_at(&header, 0)?;
         self.file.sync_data()?;
         (self.salt, self.position, self.last_block, self.spare) = (salt, 0, Vec::new(), Blocks::default());
         header.resize(FIRST_ENTRY_POSITION, 0);
@@ -95,69 +81,48 @@ impl Writer {
             let length = MIN_BYTES.min(size.next_multiple_of(STEP_BYTES) - self.size);
             let mut blocks = std::mem::take(&mut self.spare);
             blocks.fill(length as usize, |zeros| zeros.resize(zeros.len() + length as usize, 0));
-            self.write_durably(Write { blocks, position: self.size, end: None })?;
+            self.write_durably(blocks, self.size)?;
             self.size += length;
         }
         Ok(())
     }
 
-    /// Encodes entries of `length` bytes in total. The position advances whether or not their write succeeds: some may
-    /// reach the disk, and a cancel entry must come after them.
-    pub fn encode<'a>(&mut self, appends: impl Iterator<Item = &'a JournalAppend>, length: usize) -> Write {
-        let repeated = self.last_block.len();
-        let (position, end) = (self.position - repeated as u64, Some((self.salt, self.position + length as u64)));
-        let mut write = Write { blocks: std::mem::take(&mut self.spare), position, end };
-        write.blocks.fill(repeated + length, |buffer| {
+    /// Writes entries, durably. The position advances whether or not that succeeds: some may reach the disk, and a
+    /// cancel entry must come after them.
+    pub fn append(&mut self, appends: &[impl AsRef<JournalAppend>]) -> Result<(), StorageError> {
+        let appends = appends.iter().map(AsRef::as_ref);
+        let length = appends.clone().map(format::append_bytes).sum::<u64>() as usize;
+        let (mut blocks, repeated) = (std::mem::take(&mut self.spare), self.last_block.len());
+        let position = self.position - repeated as u64;
+        blocks.fill(repeated + length, |buffer| {
             buffer.extend_from_slice(&self.last_block);
             appends.for_each(|append| format::put_append(buffer, self.salt, append));
         });
-        self.advance(&write.blocks.bytes()[repeated..repeated + length]);
-        write
+        self.advance(&blocks.bytes()[repeated..repeated + length]);
+        self.write_durably(blocks, position)?;
+        self.written = self.position;
+        Ok(())
     }
 
-    /// Blocks until the write is on disk.
+    /// Blocks until the write is on disk. After a failure other than a lack of space, all later writes fail too.
     #[cfg_attr(vltava_sim, track_caller)]
-    pub fn write_durably(&mut self, write: Write) -> Result<(), StorageError> {
-        self.check_no_write_failed()?;
-        match self.direct.as_ref().map(|file| file.write_all_at(write.blocks.bytes(), write.position)) {
-            Some(Err(error)) if error.kind() == ErrorKind::InvalidInput => self.direct = None,
-            Some(written) => return self.on_written(write, written),
-            None => {}
+    fn write_durably(&mut self, blocks: Blocks, position: u64) -> Result<(), StorageError> {
+        self.file.check_no_sync_failed()?;
+        let written = self.durable.write_at(&blocks, position).at_or_full(self.file.path());
+        if blocks.bytes().len() <= MAX_KEPT_BYTES {
+            self.spare = blocks;
         }
-        self.write_cached(write.blocks.bytes(), write.position)?;
-        self.file.sync_data()?;
-        self.on_written(write, Ok(()))
-    }
-
-    /// Ends a write. A failed direct write counts as a failed sync, unless it only lacked space.
-    pub fn on_written(&mut self, write: Write, written: io::Result<()>) -> Result<(), StorageError> {
-        if write.blocks.bytes().len() <= MAX_KEPT_BYTES {
-            self.spare = write.blocks;
-        }
-        let written = written.at_or_full(self.file.path());
         if written.as_ref().is_err_and(StorageError::is_io) {
-            self.fail();
-        }
-        if let Some((_, end)) = write.end.filter(|(salt, _)| written.is_ok() && *salt == self.salt) {
-            self.written = self.written.max(end);
+            self.file.fail_syncs();
         }
         written
-    }
-
-    /// Makes all later writes fail, because the contents of the file are unknown.
-    pub fn fail(&self) {
-        self.file.fail_syncs();
-    }
-
-    pub fn check_no_write_failed(&self) -> Result<(), StorageError> {
-        self.file.check_no_sync_failed()
     }
 
     /// Durably cancels the entries of a log.
     pub fn cancel(&mut self, log: &str) -> Result<(), StorageError> {
         let mut cancel = Vec::new();
         format::put_cancel(&mut cancel, self.salt, log);
-        self.write_cached(&cancel, self.position)?;
+        self.file.write_all_at(&cancel, self.position)?;
         self.file.sync_data()?;
         if self.written == self.position {
             self.written += cancel.len() as u64;
@@ -174,12 +139,5 @@ impl Writer {
             self.last_block.clear();
         }
         self.last_block.extend_from_slice(&bytes[bytes.len().saturating_sub(in_last_block)..]);
-    }
-
-    fn write_cached(&self, bytes: &[u8], position: u64) -> Result<(), StorageError> {
-        let file = self.file.handle()?;
-        let piece_bytes = if position < self.size { bytes.len() } else { FILL_WRITE_BYTES };
-        let mut pieces = bytes.chunks(piece_bytes).zip((position..).step_by(piece_bytes));
-        pieces.try_for_each(|(piece, position)| file.write_all_at(piece, position)).at_or_full(self.file.path())
     }
 }

@@ -59,7 +59,7 @@ impl Flush {
     }
 
     /// A commit writes no epoch checkpoint. Until that is written, recovery reads the epochs from the batches.
-    pub(crate) fn on_commit(flushes: &mut [Self], commit: Commit) {
+    fn on_commit(flushes: &mut [Self], commit: Commit) {
         if commit == Commit::Durable {
             flushes.iter_mut().for_each(|flush| flush.epochs = None);
         }

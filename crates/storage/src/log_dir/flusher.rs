@@ -1,6 +1,6 @@
 //! Group commit: one flush makes the pending appends of all logs in a directory durable.
 //!
-//! A task takes the dirty logs and commits their small appends to the [`Journal`]. It never waits for more work: logs
+//! A thread takes the dirty logs and commits their small appends to the [`Journal`]. It never waits for more work: logs
 //! that become dirty meanwhile form the next group (see [`schedule`]). Logs that must sync their own files, or for which
 //! that is cheaper (see [`cost`]), go to a pool of tasks and delay no commit. Leader epoch checkpoints after a commit are
 //! written one at a time: no acknowledgement waits for them, and an election can produce thousands.
@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use vltava_host::{data_threads, task};
@@ -44,8 +44,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// A busy log waits this long before a small sync, so that the sync takes all of a producer's requests in flight.
 const GATHER_TIME: Duration = Duration::from_millis(1);
 
-/// The flusher's view of a log that its owner keeps behind a lock. The methods are called from a blocking thread,
-/// or from a task after [`Flusher::use_io_uring`].
+/// The flusher's view of a log that its owner keeps behind a lock. The methods are called from a blocking thread.
 pub trait Flushable: Send + Sync + 'static {
     /// Briefly takes the lock and calls [`crate::Log::begin_flush`]. Must return `None` if the log has moved out of
     /// `log_dir` since it was marked dirty. Otherwise a failure would take the wrong directory offline, and the failed
@@ -69,11 +68,11 @@ struct Shared {
     log_dir: PathBuf,
     journal: Option<Arc<Journal>>,
     commits: Mutex<Commits>,
-    /// One for the committing task of each data thread.
-    has_dirty_logs: Vec<Notify>,
+    /// Wakes the committing thread while it lingers. Otherwise `needs_committer` starts one.
+    has_dirty_logs: Condvar,
+    needs_committer: Notify,
     is_early_commit_due: Notify,
     costs: Mutex<Costs>,
-    uses_io_uring: AtomicBool,
     syncs: Arc<Lane>,
     epoch_checkpoints: Arc<Lane>,
     /// Logs whose flush must be retried, because free space or file descriptors were lacking.
@@ -146,8 +145,8 @@ impl Flusher {
             commits: Mutex::default(),
             is_early_commit_due: Notify::new(),
             costs: Mutex::default(),
-            has_dirty_logs: (0..data_threads::count()).map(|_| Notify::new()).collect(),
-            uses_io_uring: AtomicBool::new(false),
+            has_dirty_logs: Condvar::new(),
+            needs_committer: Notify::new(),
             syncs: Arc::default(),
             epoch_checkpoints: Arc::default(),
             retries: Mutex::default(),
@@ -161,11 +160,8 @@ impl Flusher {
             task::spawn(task::critical("flush retries", retry_syncs(Arc::clone(&shared)))),
             task::spawn(task::critical("journal", maintain_journal(Arc::clone(&shared)))),
             data_threads::spawn(0, task::critical("early commits", commit::run_early(Arc::clone(&shared)))),
+            data_threads::spawn(0, task::critical("flusher", commit::run(Arc::clone(&shared)))),
         ];
-        for thread in 0..shared.has_dirty_logs.len() {
-            tasks
-                .push(data_threads::spawn(thread, task::critical("flusher", commit::run(Arc::clone(&shared), thread))));
-        }
         for lane in std::iter::repeat_n(&shared.syncs, parallelism.max(1)).chain([&shared.epoch_checkpoints]) {
             tasks.push(task::spawn(task::critical("syncs", sync_logs(Arc::clone(&shared), Arc::clone(lane)))));
         }
@@ -176,12 +172,6 @@ impl Flusher {
     /// during a flush. A log is queued at most once.
     pub fn mark_dirty(&self, log: Arc<dyn Flushable>) {
         self.shared.mark_dirty(log);
-    }
-
-    /// Lets data threads submit commits themselves, where io_uring is available. A hung file system can block the
-    /// submitting thread, so this suits only a broker's sole log directory. Call it before the first flush.
-    pub fn use_io_uring(&self) {
-        self.shared.uses_io_uring.store(true, Ordering::Relaxed);
     }
 
     /// Whether the directory failed.
@@ -224,12 +214,13 @@ impl Shared {
         self.wake_committer(commits);
     }
 
-    /// A task that is committing takes the next group without being woken.
+    /// A thread that is committing takes the next group without being woken.
     fn wake_committer(&self, mut commits: MutexGuard<'_, Commits>) {
         let kind = if commits.dirty.logs.is_empty() { None } else { commits.schedule.on_dirty(Instant::now) };
         drop(commits);
         match kind {
-            Some(Kind::Main) => self.has_dirty_logs[data_threads::current() % self.has_dirty_logs.len()].notify_one(),
+            Some(Kind::Main) if self.has_dirty_logs.notify_one() => {}
+            Some(Kind::Main) => self.needs_committer.notify_one(),
             Some(Kind::Early) => self.is_early_commit_due.notify_one(),
             None => {}
         }

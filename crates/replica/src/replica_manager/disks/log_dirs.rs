@@ -243,9 +243,6 @@ fn open_disk(
             log_start_checkpoint: Mutex::default(),
         }
     });
-    if config.log_dirs.len() == 1 && config.values().boolean("vltava.io.uring.enable") {
-        disk.flusher.use_io_uring();
-    }
     if !config.values().boolean("vltava.write.buffer.enable") {
         disk.log_dir.journal().disable_buffering();
     }

@@ -1,15 +1,11 @@
 //! Commits groups of dirty logs to the journal.
 //!
-//! Every data thread has a task for the main commits, and one of them runs at a time: that of the thread whose append
-//! found the flusher idle. With io_uring, a commit therefore wakes no other thread. Without it, a blocking thread commits.
-//! So it does for early commits.
+//! One blocking thread at a time runs the main commits, and another the early ones.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::Instant;
-use vltava_host::direct_io::Ring;
 use vltava_host::task;
 
 use super::queue::Request;
@@ -18,7 +14,8 @@ use crate::file::pacer::Flushed;
 use crate::log::Flush;
 use crate::{Commit, Journal, StorageError};
 
-const LOG_TARGET: &str = "vltava_storage::flusher::commit";
+/// How long the committing thread waits for more work. Waking it costs less than starting another blocking job.
+const LINGER: Duration = Duration::from_millis(10);
 
 #[cfg(vltava_sim)]
 thread_local! {
@@ -35,21 +32,27 @@ struct Group {
     flushes: Vec<Flush>,
 }
 
-pub(super) async fn run(shared: Arc<Shared>, thread: usize) {
+pub(super) async fn run(shared: Arc<Shared>) {
     let mut group = Group::default();
-    shared.has_dirty_logs[thread].notified().await;
-    let mut ring = open_ring(&shared);
     while !shared.has_failed() {
-        // The simulator has no ring, but other tasks must run during its commits.
-        if ring.is_some() || cfg!(vltava_sim) {
+        shared.needs_committer.notified().await;
+        let (shared, mut began) = (Arc::clone(&shared), Instant::now());
+        if cfg!(vltava_sim) {
+            // Simulated blocking work takes no time, but other tasks must run between the two steps of a commit.
             while group.begin_main(&shared) {
-                group = commit_on(ring.as_mut(), &shared, group).await;
+                if !group.flushes.is_empty() {
+                    let shared = Arc::clone(&shared);
+                    group = task::blocking(move || {
+                        group.commit(&shared, Journal::commit, began);
+                        group
+                    })
+                    .await;
+                }
+                began = Instant::now();
             }
         } else {
-            // Under load, the thread commits group after group without returning to the runtime.
-            let (shared, mut began) = (Arc::clone(&shared), Instant::now());
             group = task::blocking(move || {
-                while group.begin_main(&shared) {
+                while group.begin_main(&shared) || linger(&shared) {
                     group.commit(&shared, Journal::commit, began);
                     began = Instant::now();
                 }
@@ -57,8 +60,14 @@ pub(super) async fn run(shared: Arc<Shared>, thread: usize) {
             })
             .await;
         }
-        shared.has_dirty_logs[thread].notified().await;
     }
+}
+
+/// Waits for a dirty log. Returns false if the thread should end.
+fn linger(shared: &Shared) -> bool {
+    let mut commits = shared.commits.lock();
+    !shared.has_failed()
+        && (!commits.dirty.logs.is_empty() || !shared.has_dirty_logs.wait_for(&mut commits, LINGER).timed_out())
 }
 
 pub(super) async fn run_early(shared: Arc<Shared>) {
@@ -84,40 +93,6 @@ fn commit_early(journal: &Journal, flushes: &mut [Flush]) -> Result<Commit, Stor
     #[cfg(vltava_sim)]
     EARLY_COMMITS.set(EARLY_COMMITS.get() + u64::from(commit == Commit::Durable));
     Ok(commit)
-}
-
-fn open_ring(shared: &Shared) -> Option<Ring> {
-    // A task that waits for the journal's lock must be able to pass the committing task to another thread.
-    let can_block = Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
-    let ring = (can_block && shared.uses_io_uring.load(Ordering::Relaxed)).then(Ring::new)?;
-    if let Err(error) = &ring
-        && shared.uses_io_uring.swap(false, Ordering::Relaxed)
-    {
-        tracing::info!(target: LOG_TARGET, %error, "io_uring is not available; a thread commits the journal instead");
-    }
-    ring.ok()
-}
-
-async fn commit_on(ring: Option<&mut Ring>, shared: &Arc<Shared>, mut group: Group) -> Group {
-    // A commit that completes at once does not yield.
-    tokio::task::consume_budget().await;
-    if group.flushes.is_empty() {
-        return group;
-    }
-    let began = Instant::now();
-    if let Some((ring, journal)) = ring.zip(shared.journal.as_ref())
-        && let Some(commit) = journal.commit_on(ring, &group.flushes).await.transpose()
-    {
-        let commit = commit.inspect(|commit| Flush::on_commit(&mut group.flushes, *commit));
-        group.end(shared, commit, began);
-        return group;
-    }
-    let shared = Arc::clone(shared);
-    task::blocking(move || {
-        group.commit(&shared, Journal::commit, began);
-        group
-    })
-    .await
 }
 
 impl Group {

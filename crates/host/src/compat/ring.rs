@@ -1,17 +1,14 @@
-//! The same interface where there is no direct I/O.
+//! The released interface to io_uring.
+
+#![allow(deprecated)]
 
 use std::io;
-use std::path::Path;
 
-use super::Blocks;
+use crate::direct_io::Blocks;
 use crate::fs::File;
 
-/// Always fails.
-pub fn open(_path: &Path) -> io::Result<File> {
-    Err(io::ErrorKind::Unsupported.into())
-}
-
-/// No ring can exist.
+/// No ring can exist, as on a system that forbids io_uring.
+#[deprecated(since = "0.1.5", note = "io_uring is no longer used; write through a `DurableFile`")]
 pub enum Ring {}
 
 impl Ring {
@@ -32,6 +29,7 @@ impl Ring {
 
 /// Observes no ring.
 #[derive(Clone, Debug)]
+#[deprecated(since = "0.1.5", note = "io_uring is no longer used; write through a `DurableFile`")]
 pub struct RingObserver(());
 
 impl RingObserver {
