@@ -16,8 +16,6 @@ class SlowDisks:
         for node in nodes:
             preload = ("env", f"LD_PRELOAD={library}", f"SLOW_DISK_FILE={self.files[node.node_id]}")
             node.home = node.home._replace(enter=(*node.home.enter, *preload))
-            # io_uring bypasses the C library.
-            node.settings["vltava.io.uring.enable"] = "false"
 
     def delay(self, node_id: int, sync_ms: int) -> None:
         self.files[node_id].write_bytes(bytes(sync_ms))

@@ -59,8 +59,8 @@ pub const SHARE_STATE_VERSION: Feature = Feature { name: "share.state.version", 
 /// Level 1 enables share groups (KIP-932), and level 2 their dead letters (KIP-1191).
 pub const SHARE_VERSION: Feature = Feature { name: "share.version", min_level: 0, max_level: 2 };
 
-/// Level 1 enables the journal in each log directory.
-pub const STORAGE_VERSION: Feature = Feature { name: "storage.version", min_level: 0, max_level: 1 };
+/// Level 1 enables the journal in each log directory. Level 2 lets its files grow beyond 64 MiB.
+pub const STORAGE_VERSION: Feature = Feature { name: "storage.version", min_level: 0, max_level: 2 };
 
 /// Level 1 enables streams groups (KIP-1071).
 pub const STREAMS_VERSION: Feature = Feature { name: "streams.version", min_level: 0, max_level: 1 };

@@ -271,6 +271,12 @@ impl ReplicaManager {
         self.jobs.set_aside.usage()
     }
 
+    /// The log directories that were online after start-up.
+    #[must_use]
+    pub fn disks(&self) -> &[Arc<crate::disk::Disk>] {
+        self.log_dirs.disks()
+    }
+
     /// Lets fetches read from the object store. Only the first call has an effect.
     pub fn set_remote_reader(&self, reader: Weak<dyn RemoteReader>) {
         self.context.remote_reader.get_or_init(|| reader);

@@ -7,7 +7,7 @@
 //! spare one takes those that run beside them. A commit holds all bytes of its logs that are not durable yet, so it
 //! depends on no other commit in flight, and entries may overlap.
 //!
-//! The files are in the log directory, or on another [`volume`].
+//! The files are in the log directory, or on another [`volume`]. Their [`size`] follows the load.
 //!
 //! # Operations
 //!
@@ -38,13 +38,19 @@
 //! segment (see [`target`]). Such entries are set aside. A journal on another volume could be rolled back alone, so each
 //! commit to it also records its end in the log directory.
 
+mod checkpoint;
 mod contents;
+mod fallbacks;
 mod file;
 mod format;
 mod live_files;
+mod merge;
 mod mount;
+mod reader;
 mod replay;
+mod size;
 mod target;
+mod unreplayed;
 mod volume;
 mod write_behind;
 mod writer;
@@ -58,20 +64,20 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 use vltava_host::{fs, task};
 use vltava_types::{DirectoryId, Offset, TopicId};
 
 use crate::error::AtPath;
-use crate::file::lazy_file::LazyFile;
-use crate::file::pacer::SYNC_BYTES;
 use crate::file::tail::Chunk;
 use crate::segment::Segment;
-use crate::{PacedJob, Pacer, StorageError};
+use crate::{Pacer, StorageError};
 
 pub(crate) use contents::JournalContents;
+use fallbacks::Fallbacks;
 use file::JournalFile;
-pub(crate) use format::decode_appends;
 pub(crate) use live_files::was_left_open;
+pub(crate) use merge::read_appends;
 pub use mount::LastJournalDir;
 use volume::Volume;
 use write_behind::WriteBehind;
@@ -84,14 +90,8 @@ pub(crate) const MAX_LOG_BYTES: usize = if cfg!(vltava_sim) { 2 << 10 } else { 2
 /// The most bytes of all logs of a directory that wait for a commit in memory.
 const MAX_BUFFERED_BYTES: usize = 32 << 20;
 
-/// Segments that a checkpoint syncs at the same time. More would delay commits.
-const CHECKPOINT_THREADS: usize = 4;
-
 /// The spare file takes commits until it is this full. The rest is for the time of the other file's checkpoint.
 const MAX_SPARE_PERCENT: u8 = 50;
-
-/// A checkpoint stops yielding to commits when the file that takes them is this full.
-const URGENT_PERCENT: u8 = 75;
 
 /// The journal of one log directory. It has no files until it is enabled and a commit has needed them.
 #[derive(Debug)]
@@ -101,12 +101,15 @@ pub struct Journal {
     volume: OnceLock<Volume>,
     /// Set when the journal is enabled: the free space that it must not use.
     reserve_bytes: OnceLock<u64>,
+    allows_large_files: AtomicBool,
     files: [JournalFile; 2],
     /// The file that took the last [`Journal::commit`].
     active: AtomicUsize,
     /// Counts calls of [`Journal::release`]. An append that was prepared before a release may be stale.
     releases: AtomicU64,
     buffered_bytes: AtomicUsize,
+    fallback_count: AtomicU64,
+    fallbacks: Mutex<Fallbacks>,
     pub(crate) write_behind: Arc<WriteBehind>,
     pub(crate) pacer: Pacer,
     needs_maintenance: Notify,
@@ -155,10 +158,13 @@ impl Journal {
             log_dir: log_dir.to_owned(),
             volume: OnceLock::new(),
             reserve_bytes: OnceLock::new(),
+            allows_large_files: AtomicBool::new(false),
             files: FILE_NAMES.map(|name| JournalFile::new(log_dir.join(name))),
             active: AtomicUsize::new(0),
             releases: AtomicU64::new(0),
             buffered_bytes: AtomicUsize::new(0),
+            fallback_count: AtomicU64::new(0),
+            fallbacks: Mutex::default(),
             write_behind: Arc::new(WriteBehind::new(log_dir)),
             pacer: Pacer::default(),
             needs_maintenance: Notify::new(),
@@ -190,6 +196,24 @@ impl Journal {
         self.reserve_bytes.get_or_init(|| reserve_bytes);
     }
 
+    /// Whether the files may grow beyond 64 MiB from their next recycling on. Allow it only after
+    /// [`crate::LogDir::require_features`] has excluded the versions that read a journal into memory.
+    pub fn allow_large_files(&self, are_allowed: bool) {
+        self.allows_large_files.store(are_allowed, Ordering::Release);
+    }
+
+    /// The size of both files.
+    #[must_use]
+    pub fn size_bytes(&self) -> u64 {
+        self.files.iter().map(JournalFile::size).sum()
+    }
+
+    /// How often a log had to sync its segment because the journal's files or its buffer had no space.
+    #[must_use]
+    pub fn fallbacks(&self) -> u64 {
+        self.fallback_count.load(Ordering::Relaxed)
+    }
+
     /// Writes each append to its segment at once, which needs no write reserve. Call it before [`Journal::enable`].
     pub fn disable_buffering(&self) {
         self.write_behind.budget.is_disabled.store(true, Ordering::Relaxed);
@@ -203,10 +227,26 @@ impl Journal {
             self.on_commit(commit, appends);
             if commit != Commit::NoSpace {
                 self.active.store(index, Ordering::Relaxed);
+                self.count_fallbacks(0);
                 return Ok(commit);
             }
         }
+        self.count_fallbacks(appends.len());
         Ok(Commit::NoSpace)
+    }
+
+    /// Call it for each main commit, with the number of logs that found no space.
+    fn count_fallbacks(&self, logs: usize) {
+        self.fallback_count.fetch_add(logs as u64, Ordering::Relaxed);
+        let is_lasting = self.fallbacks.lock().on_commit(logs > 0, Instant::now());
+        if is_lasting {
+            tracing::error!(
+                name: "every-5-minutes",
+                log_dir = %self.log_dir.display(),
+                "the journal is full most of the time, so writes are slower; {}",
+                self.space().remedy(self.size_bytes() / 2)
+            );
+        }
     }
 
     /// See [`Journal::commit_beside`].
@@ -220,7 +260,11 @@ impl Journal {
     }
 
     fn commit_to(&self, index: usize, appends: &[impl AsRef<JournalAppend>]) -> Result<Commit, StorageError> {
+        let was_large = self.files[index].is_large();
         let commit = self.files[index].commit(appends, &self.releases)?;
+        if !was_large && self.files[index].is_large() {
+            self.needs_maintenance.notify_one();
+        }
         let Some(volume) = self.volume.get().filter(|_| commit == Commit::Durable) else { return Ok(commit) };
         // Not beside the commit: a recorded end that is ahead of the journal must prove that the journal is outdated.
         match self.record_ends(volume) {
@@ -252,71 +296,6 @@ impl Journal {
         self.write_behind.write(&self.write_behind.pass())
     }
 
-    /// Makes the next [`Journal::maintain`] sync the segments of one file and empty it. That is the active file, unless it
-    /// is empty. Does nothing while the other file cannot take commits.
-    pub fn request_checkpoint(&self) {
-        // For an idle directory. If the removal fails, so will the next write.
-        let _ = self.write_behind.budget.release_reserve_if_space_is_low();
-        let active = self.active.load(Ordering::Relaxed);
-        let seals = |index: usize| self.files[1 - index].takes_commits() && self.files[index].seal_unless_empty();
-        if seals(active) || seals(1 - active) {
-            self.needs_maintenance.notify_one();
-        }
-    }
-
-    /// Creates missing files, and recycles full ones after syncing their segments. If space or file descriptors are
-    /// lacking ([`StorageError::is_full`]), try again later. Any other error means that the log directory has failed.
-    pub async fn maintain(self: &Arc<Self>) -> Result<(), StorageError> {
-        let mut outcome = Ok(());
-        for index in 0..self.files.len() {
-            match self.maintain_file(index).await {
-                Err(error) if error.is_full() => outcome = Err(error),
-                other => other?,
-            }
-        }
-        outcome
-    }
-
-    async fn maintain_file(self: &Arc<Self>, index: usize) -> Result<(), StorageError> {
-        let Some(segments) = self.files[index].segments_if_sealed() else { return Ok(()) };
-        let journal = Arc::clone(self);
-        let sync = move |(log, segment): (Arc<str>, Arc<LazyFile>)| {
-            let synced = match segment.sync_data() {
-                // A release has synced the segment since, and its name may be gone.
-                Err(_) if !journal.files[index].holds(&log) => Ok(()),
-                synced => synced,
-            };
-            (synced, if journal.files[1 - index].has_room_below(URGENT_PERCENT) { SYNC_BYTES as u64 } else { 0 })
-        };
-        let journal = Arc::clone(self);
-        let sync = move |segment| journal.pacer.step(PacedJob::Checkpoint, || sync(segment));
-        let synced = task::blocking_each(CHECKPOINT_THREADS.min(segments.len()), segments, sync).await;
-        synced.into_iter().collect::<Result<(), _>>()?;
-        let journal = Arc::clone(self);
-        task::blocking(move || {
-            let _maintenance = journal.maintenance.lock();
-            let is_open = !journal.is_closed.load(Ordering::Acquire);
-            let Some(reserve_bytes) = journal.reserve_bytes.get().filter(|_| is_open) else { return Ok(()) };
-            let usable_bytes =
-                |path: &Path| fs::space(path).map_or(0, |space| space.available_bytes.saturating_sub(*reserve_bytes));
-            let (log_dir, volume) = (&journal.log_dir, journal.volume.get());
-            let for_files = usable_bytes(volume.map_or(log_dir, |volume| &volume.directory));
-            journal.write_behind.budget.create_reserve(usable_bytes(log_dir));
-            let recycled = journal.files[index].recycle(log_dir, volume, index, for_files);
-            if let (Some(volume), Err(StorageError::Full { path })) = (volume, &recycled)
-                && path.starts_with(&volume.root)
-            {
-                tracing::error!(
-                    name: "every-30-seconds",
-                    path = %volume.root.display(),
-                    "vltava.journal.dir is full, so writes are slower; free space, but keep its *-journal directories"
-                );
-            }
-            recycled
-        })
-        .await
-    }
-
     /// Ends a commit to another volume: records how far the journal reaches.
     fn record_ends(&self, volume: &Volume) -> Result<Commit, StorageError> {
         // Also keeps an earlier end from overwriting a later one.
@@ -335,11 +314,6 @@ impl Journal {
         Ok(Commit::Durable)
     }
 
-    /// Waits until [`Journal::maintain`] has work.
-    pub(crate) async fn until_maintenance_is_due(&self) {
-        self.needs_maintenance.notified().await;
-    }
-
     pub(crate) fn is_enabled(&self) -> bool {
         self.reserve_bytes.get().is_some()
     }
@@ -347,7 +321,8 @@ impl Journal {
     /// Counts bytes that wait for a commit, unless too many already do.
     pub(crate) fn try_charge(&self, bytes: usize) -> bool {
         let add = |buffered: usize| Some(buffered + bytes).filter(|sum| *sum <= MAX_BUFFERED_BYTES);
-        self.buffered_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
+        let charged = self.buffered_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+        charged.inspect_err(|_| _ = self.fallback_count.fetch_add(1, Ordering::Relaxed)).is_ok()
     }
 
     pub(crate) fn refund(&self, bytes: usize) {

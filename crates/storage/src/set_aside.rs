@@ -20,7 +20,7 @@ use crate::{PartitionName, StorageError};
 
 pub use item::SetAsideItem;
 pub use reason::SetAsideReason;
-pub(crate) use records::{copy, link, set_aside_segments};
+pub(crate) use records::{copy, link, set_aside_copy, set_aside_segments};
 pub use store::{Redundancy, SetAsideLimits, SetAsideStore};
 
 const REASON_FILE: &str = "vltava-set-aside-reason";

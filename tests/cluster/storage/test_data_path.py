@@ -2,8 +2,6 @@
 
 import subprocess
 import time
-from contextlib import suppress
-from pathlib import Path
 
 import pytest
 from confluent_kafka import Producer
@@ -26,30 +24,20 @@ def wait_for_more(producer, count=1000):
     wait_for("acknowledgements", lambda: len(producer.acknowledged) >= wanted, timeout=60)
 
 
-def rings(broker):
-    count = 0
-    for descriptor in Path(f"/proc/{broker.pid}/fd").iterdir():
-        with suppress(FileNotFoundError):
-            count += "io_uring" in str(descriptor.readlink())
-    return count
-
-
 def set_config(cluster, *arguments):
     subprocess.run([binary(), "configs", "set", *arguments, "--bootstrap-server", cluster.bootstrap], check=True,
                    timeout=60)
 
 
-@pytest.mark.parametrize("io_uring", ["true", "false"])
-def test_killing_all_brokers_with_several_data_threads_loses_nothing(make_cluster, io_uring):
-    cluster = make_cluster(vltava_data_threads="3", vltava_io_uring_enable=io_uring, **REPLICATED)
+def test_killing_all_brokers_with_several_data_threads_loses_nothing(make_cluster):
+    # The second setting has no effect, but must stay accepted.
+    cluster = make_cluster(vltava_data_threads="3", vltava_io_uring_enable="true", **REPLICATED)
     create_topic(cluster, TOPIC, PARTITIONS)
     producer = RunningProducer(cluster.bootstrap, TOPIC, keys=200, per_second=1000).start()
     wait_for("the journals", lambda: all((broker.data / "vltava-journal-1").exists() for broker in cluster.brokers), 60)
     for _ in range(2):
         wait_for_more(producer)
         for broker in cluster.brokers:
-            is_available = "io_uring is not available" not in broker.log_text()
-            assert (rings(broker) > 0) == (io_uring == "true" and is_available)
             broker.kill()
         cluster.start()
     wait_for_more(producer)

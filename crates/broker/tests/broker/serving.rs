@@ -764,7 +764,7 @@ async fn api_versions_in_every_version() {
          eligible.leader.replicas.version is 1\ngroup.version is 1\n\
          mirror.version is 2\nremote.storage.version is 2\nschema.version is 2\nsecurity.version is 1\n\
          share.state.version is 1\nshare.version is 2\n\
-         storage.version is 1\nstreams.version is 1\ntransaction.version is 2\nmetadata.version is 30";
+         storage.version is 2\nstreams.version is 1\ntransaction.version is 2\nmetadata.version is 30";
     assert_eq!(stories[3], stories[0].clone() + features);
     assert_eq!(stories[4], stories[3]);
     assert_eq!(stories[5], stories[3]);

@@ -166,6 +166,18 @@ impl LazyFile {
         synced.at(&self.path)
     }
 
+    /// Starts to write the contents to the disk. Files that are started together share the file system's commit of their
+    /// metadata. Only a hint: [`LazyFile::sync_data`] reports any error.
+    pub fn start_sync(&self) {
+        if self.write_tail().is_ok()
+            && self.exists()
+            && let Ok(file) = self.descriptor()
+        {
+            // A length of zero stands for the whole file.
+            fs::start_writeback(&file, 0, 0);
+        }
+    }
+
     /// Makes all later syncs fail, after a failed write through another descriptor.
     pub fn fail_syncs(&self) {
         *self.has_failed_a_sync.lock() = true;

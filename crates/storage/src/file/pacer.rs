@@ -25,6 +25,9 @@ use rate::Rate;
 /// The bytes that are worth as much as the writes of one sync, on a volume with 125 MiB/s and 3,000 writes a second.
 pub(crate) const SYNC_BYTES: usize = if cfg!(vltava_sim) { 1 << 10 } else { 128 << 10 };
 
+/// A checkpoint syncs the files of this many logs together. More would delay commits.
+pub(crate) const LOGS_PER_STEP: usize = if cfg!(vltava_sim) { 2 } else { 8 };
+
 /// A large file is freed in steps of this size: see [`fs::is_unreachable`]. Larger ones stall a disk that discards the
 /// freed blocks.
 const REMOVAL_STEP_BYTES: u64 = 2 << 20;

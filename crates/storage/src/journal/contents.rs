@@ -5,31 +5,27 @@ use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use bytes::Bytes;
 use vltava_host::fs::{self, FileExt};
-use vltava_types::Offset;
+use vltava_types::{Offset, TopicId};
 
-use super::format::{self, Entry};
+use super::format::{Entry, Location};
+use super::merge::for_each_part;
+use super::reader::Summary;
 use super::{FILE_NAMES, live_files, mount, volume};
 use crate::StorageError;
 use crate::error::{AtPath, none_if_corrupt};
 use crate::file::names::{LOG_SUFFIX, file_path};
 use crate::state::partition_metadata;
 
-/// The live entries of a log directory's journal.
+/// What a log directory's journal holds.
 #[derive(Debug, Default)]
 pub(crate) struct JournalContents {
     log_dir: PathBuf,
-    /// Where the files are, or should be.
-    pub(super) files: Vec<PathBuf>,
-    /// By log, ordered by segment and position.
-    pub(super) entries: BTreeMap<String, Vec<Entry>>,
+    pub(super) files: Vec<Summary>,
     /// The files that are missing or outdated, or have a torn or corrupt part.
     pub corrupt_files: Vec<PathBuf>,
     /// Those of them that are missing or outdated, which no crash explains.
     pub lost_files: Vec<PathBuf>,
-    /// The files with data, but without a known salt to tell which entries are live.
-    pub(super) unreadable_files: Vec<PathBuf>,
 }
 
 impl JournalContents {
@@ -44,68 +40,63 @@ impl JournalContents {
         for (name, recorded) in FILE_NAMES.into_iter().zip(live_files::read(log_dir)?) {
             let path = volume::locate(log_dir, name, recorded.salt, journal_dir);
             let is_elsewhere = path != log_dir.join(name);
-            let bytes = match fs::read(&path) {
-                Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
-                Err(_) if is_elsewhere && mount::is_declared_lost(log_dir) => Vec::new(),
-                read => read.at(&path)?,
+            let mut file = match Summary::read(&path, recorded.salt) {
+                Err(_) if is_elsewhere && mount::is_declared_lost(log_dir) => Summary::of_missing(&path, recorded.salt),
+                read => read?,
             };
-            let is_missing = recorded.salt.is_some() && bytes.is_empty();
-            let decoded = format::decode_with(&Bytes::from(bytes), recorded.salt);
-            let recorded_end = if decoded.end.salt == recorded.end.salt { recorded.end.position } else { 0 };
-            let is_stale = decoded.end.position < recorded_end;
-            for (log, mut entries) in decoded.entries {
-                for entry in &mut entries {
-                    entry.is_unrecorded = is_elsewhere && recorded_end <= entry.file_position;
-                }
-                contents.entries.entry(log).or_default().extend(entries);
-            }
-            contents.unreadable_files.extend(decoded.is_unreadable.then(|| path.clone()));
-            contents.corrupt_files.extend((decoded.is_corrupt || is_stale).then(|| path.clone()));
-            contents.lost_files.extend((is_missing || decoded.is_outdated || is_stale).then(|| path.clone()));
-            contents.files.push(path);
-        }
-        for entries in contents.entries.values_mut() {
-            entries.sort_by_key(|entry| (entry.segment_base_offset, entry.position));
+            let is_missing = recorded.salt.is_some() && file.size == 0;
+            let recorded_end = if file.end.salt == recorded.end.salt { recorded.end.position } else { 0 };
+            let is_stale = file.end.position < recorded_end;
+            file.recorded_end = is_elsewhere.then_some(recorded_end);
+            contents.corrupt_files.extend((file.is_corrupt || is_stale).then(|| path.clone()));
+            contents.lost_files.extend((is_missing || file.is_outdated || is_stale).then_some(path));
+            contents.files.push(file);
         }
         Ok(contents)
     }
 
-    /// The offsets of the log that a replay would restore, if its segments lack any.
-    pub fn missing_from_segments(&self, log: &str) -> Result<Option<Range<Offset>>, StorageError> {
-        let directory = self.log_dir.join(log);
-        let mut missing: Option<Range<Offset>> = None;
-        // The segment of the previous run, and the length that a replay would have given it.
-        let mut restored = (Offset(0), 0);
-        for run in self.entries.get(log).into_iter().flat_map(|entries| runs(entries)) {
-            let (segment, last) = (run[0].segment_base_offset, &run[run.len() - 1]);
-            let length = if restored.0 == segment { restored.1 } else { 0 };
-            if is_log_of(&directory, &run[0])?
-                && let Some(offsets) = missing_from_segment(&directory, run, length)?
-            {
-                missing = Some(missing.map_or(offsets.clone(), |earlier| earlier.start..earlier.end.max(offsets.end)));
-                restored = (segment, length.max(last.position + last.bytes.len() as u64));
+    /// The offsets that a replay would restore, for each log whose segments lack any.
+    pub fn missing_from_segments(&self) -> Result<BTreeMap<String, Range<Offset>>, StorageError> {
+        // With the location up to which a replay would have restored the log.
+        let mut logs: BTreeMap<String, (Range<Offset>, Location)> = BTreeMap::new();
+        for_each_part(&self.files, |log, entries| {
+            let directory = self.log_dir.join(log);
+            for run in runs(entries) {
+                let (segment, end) = (run[0].segment_base_offset, run[run.len() - 1].end());
+                let restored = logs.get(log).map(|(_, restored)| restored).filter(|restored| restored.0 == segment);
+                let length = restored.map_or(0, |restored| restored.1);
+                if is_log_of(&directory, run[0].topic_id)?
+                    && let Some(offsets) = missing_from_segment(&directory, run, length)?
+                {
+                    let (missing, restored) = logs.entry(log.to_owned()).or_insert((offsets.clone(), (segment, 0)));
+                    (missing.end, *restored) = (missing.end.max(offsets.end), (segment, length.max(end)));
+                } else if let Some((missing, restored)) = logs.get_mut(log)
+                    && *restored == run[0].location()
+                {
+                    // The segment has these bytes, but they follow a gap.
+                    (missing.end, restored.1) = (run[run.len() - 1].offsets.end, end);
+                }
             }
-        }
-        Ok(missing)
+            Ok(())
+        })?;
+        Ok(logs.into_iter().map(|(log, (missing, _))| (log, missing)).collect())
     }
 }
 
-pub(super) fn share_segment(entry: &Entry, next: &Entry) -> bool {
+fn share_segment(entry: &Entry, next: &Entry) -> bool {
     (entry.topic_id, entry.segment_base_offset) == (next.topic_id, next.segment_base_offset)
 }
 
 /// Groups a log's entries into consecutive bytes of one segment.
 pub(super) fn runs(entries: &[Entry]) -> impl Iterator<Item = &[Entry]> {
-    entries.chunk_by(|entry, next| {
-        share_segment(entry, next) && entry.position + entry.bytes.len() as u64 == next.position
-    })
+    entries.chunk_by(|entry, next| share_segment(entry, next) && entry.end() == next.position)
 }
 
-/// Whether the directory exists and has no other topic id than the entry. An operator may have replaced it.
-pub(super) fn is_log_of(directory: &Path, entry: &Entry) -> Result<bool, StorageError> {
+/// Whether the directory exists and has no other topic id. An operator may have replaced it.
+pub(super) fn is_log_of(directory: &Path, topic_id: TopicId) -> Result<bool, StorageError> {
     let exists =
         fs::metadata(directory).map_or_else(|error| error.kind() != ErrorKind::NotFound, |found| found.is_dir());
-    Ok(exists && none_if_corrupt(partition_metadata::read(directory))?.is_none_or(|id| id == entry.topic_id))
+    Ok(exists && none_if_corrupt(partition_metadata::read(directory))?.is_none_or(|id| id == topic_id))
 }
 
 /// Whether the log in `directory` has the entry's bytes in their place.

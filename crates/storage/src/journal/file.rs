@@ -6,24 +6,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 use vltava_host::fs;
 use vltava_types::Offset;
 
 use super::format::{self, End, FIRST_ENTRY_POSITION};
+use super::size::{self, BASE_BYTES, Space};
 use super::volume::Volume;
-use super::writer::{MIN_BYTES, Writer};
+use super::writer::Writer;
 use super::{Commit, JournalAppend, live_files};
 use crate::StorageError;
-use crate::error::AtPath;
+use crate::error::{AtPath, ignore_if_full};
 use crate::file::lazy_file::LazyFile;
-
-const MAX_BYTES: u64 = if cfg!(vltava_sim) { 16 << 10 } else { 64 << 20 };
-
-/// A file grows only if the usable space at its last recycling was this many times its new size.
-const FREE_SPACE_FACTOR: u64 = 32;
-
-/// The same, where no segment needs that space.
-const OWN_VOLUME_FREE_SPACE_FACTOR: u64 = 4;
 
 /// The segments of one log that have live entries, by base offset. `None` for one that needs no further sync.
 type Segments = BTreeMap<Offset, Option<Arc<LazyFile>>>;
@@ -35,8 +29,10 @@ pub(super) struct JournalFile {
     open: Mutex<Option<OpenFile>>,
     /// The file takes no commits until it is created or recycled. Changed only under the lock of `open`.
     is_sealed: AtomicBool,
-    /// How much of the file's largest size its entries take.
+    /// How much of the file's limit its entries take.
     used_percent: AtomicU8,
+    /// The file's size, for readers that must not wait for a write.
+    size: AtomicU64,
     /// The logs with live entries. Changed only under the lock of `open`, and never held over I/O.
     logs: Mutex<BTreeMap<Arc<str>, Segments>>,
 }
@@ -48,6 +44,8 @@ struct OpenFile {
     /// Space for a cancel entry of each log, so that a full file or disk never prevents a deletion.
     reserved_bytes: u64,
     max_size: u64,
+    /// When it was last recycled with entries that needed its size.
+    last_needed: Instant,
     /// Whether [`live_files`] has the salt. It may lag by only one recycling.
     is_recorded: bool,
 }
@@ -55,7 +53,14 @@ struct OpenFile {
 impl JournalFile {
     pub fn new(path: PathBuf) -> Self {
         let is_sealed = AtomicBool::new(true);
-        Self { path, open: Mutex::default(), is_sealed, used_percent: AtomicU8::new(0), logs: Mutex::default() }
+        Self {
+            path,
+            open: Mutex::default(),
+            is_sealed,
+            used_percent: AtomicU8::new(0),
+            size: AtomicU64::new(0),
+            logs: Mutex::default(),
+        }
     }
 
     pub fn takes_commits(&self) -> bool {
@@ -65,6 +70,14 @@ impl JournalFile {
     /// Whether the file takes commits, and is less full than this.
     pub fn has_room_below(&self, percent: u8) -> bool {
         self.takes_commits() && self.used_percent.load(Ordering::Relaxed) < percent
+    }
+
+    pub fn size(&self) -> u64 {
+        self.size.load(Ordering::Relaxed)
+    }
+
+    pub fn is_large(&self) -> bool {
+        BASE_BYTES < self.size()
     }
 
     pub fn holds(&self, log: &str) -> bool {
@@ -80,16 +93,19 @@ impl JournalFile {
         let mut open = self.open.lock();
         let Some(open) = open.as_mut().filter(|_| self.takes_commits()) else { return Ok(Commit::NoSpace) };
         let needed_size = open.size_for(appends);
-        if open.max_size < needed_size {
+        let limit = size::limit(self.logs.lock().len(), open.max_size);
+        if limit < needed_size {
             return self.outcome_of(Err(self.full()));
         }
-        if let Err(error) = open.writer.grow_to(needed_size) {
-            return self.outcome_of(Err(error));
+        let grown = open.writer.grow_to(needed_size);
+        self.size.store(open.writer.size, Ordering::Relaxed);
+        if grown.is_err() {
+            return self.outcome_of(grown);
         }
         if !self.track(open, appends, releases) {
             return Ok(Commit::Stale);
         }
-        self.used_percent.store((needed_size * 100 / open.max_size) as u8, Ordering::Relaxed);
+        self.used_percent.store((needed_size * 100 / limit) as u8, Ordering::Relaxed);
         self.outcome_of(open.writer.append(appends))
     }
 
@@ -171,6 +187,12 @@ impl JournalFile {
         has_entries
     }
 
+    /// Seals the file if its recycling would shrink it.
+    pub fn seal_if_oversized(&self, space: Space) {
+        let open = self.open.lock();
+        self.is_sealed.fetch_or(open.as_ref().is_some_and(|open| open.is_oversized(space)), Ordering::AcqRel);
+    }
+
     /// Seals the file, and returns the segments that have live entries.
     pub fn seal(&self) -> Vec<Arc<LazyFile>> {
         let _open = self.open.lock();
@@ -194,11 +216,12 @@ impl JournalFile {
         log_dir: &Path,
         volume: Option<&Volume>,
         index: usize,
-        usable_bytes: u64,
+        space: Space,
     ) -> Result<(), StorageError> {
-        let factor = if volume.is_some() { OWN_VOLUME_FREE_SPACE_FACTOR } else { FREE_SPACE_FACTOR };
-        let max_size = MAX_BYTES.min(usable_bytes / factor / MIN_BYTES * MIN_BYTES);
+        let max_size = space.max_file_bytes();
         let mut open = self.open.lock();
+        let is_oversized = open.as_ref().is_some_and(|open| open.is_oversized(space));
+        let last_needed = open.as_ref().and_then(OpenFile::unneeded_since).unwrap_or_else(Instant::now);
         if let Some(open) = open.as_mut().filter(|open| open.is_recorded) {
             open.writer.write_new_header()?;
             self.logs.lock().clear();
@@ -213,10 +236,14 @@ impl JournalFile {
                 let _ = fs::remove_file(&self.path);
             })?,
         };
-        let max_size = max_size.max(writer.size);
-        let open = open.insert(OpenFile { max_size, writer, reserved_bytes: 0, is_recorded: false });
+        let open = open.insert(OpenFile { max_size, last_needed, writer, reserved_bytes: 0, is_recorded: false });
         live_files::record(log_dir, index, open.writer.salt)?;
         open.is_recorded = true;
+        if is_oversized {
+            ignore_if_full(open.writer.shrink())?;
+        }
+        open.max_size = max_size.max(open.writer.size);
+        self.size.store(open.writer.size, Ordering::Relaxed);
         self.used_percent.store(0, Ordering::Relaxed);
         self.is_sealed.store(false, Ordering::Release);
         Ok(())
@@ -254,6 +281,15 @@ impl JournalFile {
 }
 
 impl OpenFile {
+    /// `None` while its entries need its size.
+    fn unneeded_since(&self) -> Option<Instant> {
+        (!size::is_needed(self.writer.size, self.writer.position + self.reserved_bytes)).then_some(self.last_needed)
+    }
+
+    fn is_oversized(&self, space: Space) -> bool {
+        space.is_oversized(self.writer.size, self.unneeded_since().map(|since| since.elapsed()))
+    }
+
     /// The size that the file needs for these appends, if all their logs are new to it.
     fn size_for(&self, appends: &[impl AsRef<JournalAppend>]) -> u64 {
         let bytes = |append: &JournalAppend| format::append_bytes(append) + format::cancel_bytes(&append.log);

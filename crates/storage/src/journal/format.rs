@@ -11,7 +11,6 @@
 //! The salt is random and changes whenever the file is recycled, so that neither an old entry nor a record's value is taken for
 //! an entry.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::{BufMut, Bytes};
@@ -23,8 +22,8 @@ use super::JournalAppend;
 pub(super) const FIRST_ENTRY_POSITION: usize = 512;
 
 const MAGIC: &[u8; 8] = b"VLTAVAJ1";
-const ALIGNMENT: usize = 8;
-const FRAME_BYTES: usize = 16;
+pub(super) const ALIGNMENT: usize = 8;
+pub(super) const FRAME_BYTES: usize = 16;
 const APPEND: u8 = 0;
 const CANCEL: u8 = 1;
 
@@ -36,26 +35,30 @@ pub(super) struct Entry {
     pub position: u64,
     pub offsets: Range<Offset>,
     pub bytes: Bytes,
-    /// Where it is in its journal file.
-    pub file_position: u64,
     /// Whether it lies beyond the end that the log directory has recorded for a journal on another volume. Either its
     /// commit was in flight, or the log directory is from a snapshot.
     pub is_unrecorded: bool,
 }
 
-/// What a file holds.
-#[derive(Debug, Default)]
-pub(super) struct Decoded {
-    /// By the name of the log's directory.
-    pub entries: BTreeMap<String, Vec<Entry>>,
-    /// Part of the file was unreadable. A torn commit cannot be distinguished from corruption.
-    pub is_corrupt: bool,
-    /// The file has data, but its salt is unknown.
-    pub is_unreadable: bool,
-    /// The file is from before its last recycling.
-    pub is_outdated: bool,
-    /// How far its entries reach.
-    pub end: End,
+impl Entry {
+    /// Orders the entries of a log.
+    pub const fn location(&self) -> Location {
+        (self.segment_base_offset, self.position)
+    }
+
+    /// The position after it in its segment.
+    pub const fn end(&self) -> u64 {
+        self.position + self.bytes.len() as u64
+    }
+}
+
+/// A segment's base offset, and a position in that segment.
+pub(super) type Location = (Offset, u64);
+
+/// What an entry says about its log.
+pub(super) enum Body {
+    Append(Entry),
+    Cancel,
 }
 
 /// A position in a file that has this salt.
@@ -97,7 +100,7 @@ pub(super) fn put_append(buffer: &mut Vec<u8>, salt: u64, append: &JournalAppend
 }
 
 /// A whole file with these entries, each with the name of its log.
-pub(super) fn encode(entries: &[(&str, &Entry)]) -> Vec<u8> {
+pub(super) fn encode(entries: &[(String, Entry)]) -> Vec<u8> {
     // A fixed salt gives the same file when an interrupted replay is repeated.
     let salt = next_salt(1);
     let mut file = header(salt);
@@ -152,34 +155,6 @@ fn put_entry(buffer: &mut Vec<u8>, salt: u64, kind: u8, log: &str, put_rest: imp
     buffer.resize(start + (buffer.len() - start).next_multiple_of(ALIGNMENT), 0);
 }
 
-/// Decodes a file. Continues past an unreadable part, because a later entry may cancel an earlier one.
-/// `recorded_salt` is the salt that the file should have.
-pub(super) fn decode_with(file: &Bytes, recorded_salt: Option<u64>) -> Decoded {
-    let mut decoded = Decoded::default();
-    let Some(salt) = salt_in_header(file).or(recorded_salt) else {
-        // A crash while the file is created leaves only zeros.
-        decoded.is_corrupt = file.iter().any(|byte| *byte != 0);
-        decoded.is_unreadable = file.iter().skip(FIRST_ENTRY_POSITION).any(|byte| *byte != 0);
-        return decoded;
-    };
-    decoded.is_outdated = recorded_salt.is_some_and(|recorded| !is_current(salt, recorded));
-    decoded.is_corrupt = decoded.is_outdated || !file.starts_with(&header(salt));
-    let salt = salt.to_be_bytes();
-    let mut position = FIRST_ENTRY_POSITION;
-    let find_salt = |from: usize| file.get(from..)?.chunks_exact(ALIGNMENT).position(|word| word == salt);
-    while let Some(skipped) = find_salt(position) {
-        position += skipped * ALIGNMENT;
-        let length = decode_entry(file, position, &mut decoded.entries);
-        decoded.is_corrupt |= skipped > 0 || length.is_none();
-        position += length.unwrap_or(ALIGNMENT);
-    }
-    // The CRC does not cover the salt, so a last entry with a damaged one would pass for an old entry.
-    let is_similar = |word: &[u8]| word.iter().zip(salt).filter(|(found, byte)| *found == byte).count() > ALIGNMENT / 2;
-    decoded.is_corrupt |= file.get(position..position + ALIGNMENT).is_some_and(is_similar);
-    decoded.end = End { salt: u64::from_be_bytes(salt), position: position as u64 };
-    decoded
-}
-
 /// The salt on which two of the header's salt, the header's CRC and the first entry agree.
 pub(super) fn salt_in_header(file: &[u8]) -> Option<u64> {
     const CRC: Range<usize> = 16..20;
@@ -188,52 +163,40 @@ pub(super) fn salt_in_header(file: &[u8]) -> Option<u64> {
     salts.into_iter().flatten().find(|salt| salts[0] == salts[1] || file.get(CRC) == header(*salt).get(CRC))
 }
 
-/// Applies the entry at `position` and returns its length; `None` if it is invalid.
-fn decode_entry(file: &Bytes, position: usize, entries: &mut BTreeMap<String, Vec<Entry>>) -> Option<usize> {
-    let mut rest = file.get(position + size_of::<u64>()..)?;
-    let crc = u32::from_be_bytes(take(&mut rest)?);
-    let checked = rest;
-    let length = usize::try_from(u32::from_be_bytes(take(&mut rest)?)).ok()?;
-    let mut body = rest.get(..length)?;
-    if crc32c::crc32c(&checked[..size_of::<u32>() + length]) != crc {
+/// The length that the entry with this frame claims, without its padding.
+pub(super) fn entry_length(frame: &[u8]) -> Option<usize> {
+    FRAME_BYTES.checked_add(u32::from_be_bytes(take(&mut frame.get(12..)?)?) as usize)
+}
+
+/// Decodes an entry of [`entry_length`] bytes, with the name of its log. `None` if it is invalid.
+pub(super) fn decode_entry(entry: &[u8]) -> Option<(&str, Body)> {
+    let mut checked = entry.get(size_of::<u64>()..).filter(|_| entry_length(entry) == Some(entry.len()))?;
+    if u32::from_be_bytes(take(&mut checked)?) != crc32c::crc32c(checked) {
         return None;
     }
+    let mut body = &entry[FRAME_BYTES..];
     let [kind] = take(&mut body)?;
     let name_length = usize::from(u16::from_be_bytes(take(&mut body)?));
     let (log, mut body) = body.split_at_checked(name_length)?;
     let log = std::str::from_utf8(log).ok().filter(|log| !log.contains('/'))?;
-    match kind {
-        APPEND => {
-            let offset = |body: &mut &[u8]| take(body).map(i64::from_be_bytes).map(Offset);
-            let entry = Entry {
-                topic_id: TopicId(Uuid(take(&mut body)?)),
-                segment_base_offset: offset(&mut body)?,
-                position: u64::from_be_bytes(take(&mut body)?),
-                offsets: offset(&mut body)?..offset(&mut body)?,
-                bytes: file.slice_ref(body),
-                file_position: position as u64,
-                is_unrecorded: false,
-            };
-            entries.entry(log.to_owned()).or_default().push(entry);
-        }
-        CANCEL => drop(entries.remove(log)),
+    let offset = |body: &mut &[u8]| take(body).map(i64::from_be_bytes).map(Offset);
+    let body = match kind {
+        APPEND => Body::Append(Entry {
+            topic_id: TopicId(Uuid(take(&mut body)?)),
+            segment_base_offset: offset(&mut body)?,
+            position: u64::from_be_bytes(take(&mut body)?),
+            offsets: offset(&mut body)?..offset(&mut body)?,
+            bytes: Bytes::copy_from_slice(body),
+            is_unrecorded: false,
+        }),
+        CANCEL => Body::Cancel,
         _ => return None,
-    }
-    Some((FRAME_BYTES + length).next_multiple_of(ALIGNMENT))
+    };
+    Some((log, body))
 }
 
-fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
+pub(super) fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
     let (first, rest) = bytes.split_first_chunk()?;
     *bytes = rest;
     Some(*first)
-}
-
-/// The log and the batches of each live append, and whether a part of the file was unreadable.
-pub(crate) fn decode_appends(file: &Bytes) -> (Vec<(String, Bytes)>, bool) {
-    // If the header is destroyed, the first entry still has the salt.
-    let salt = file.get(FIRST_ENTRY_POSITION..).and_then(|mut entry| take(&mut entry)).map(u64::from_be_bytes);
-    let decoded = decode_with(file, salt.filter(|salt| *salt != 0));
-    let logs = decoded.entries.iter();
-    let appends = logs.flat_map(|(log, entries)| entries.iter().map(|entry| (log.clone(), entry.bytes.clone())));
-    (appends.collect(), decoded.is_corrupt)
 }

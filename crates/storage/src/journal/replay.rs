@@ -1,19 +1,22 @@
 //! Writes the entries of a journal back to their segments, and sets aside those that have no place there.
 
-use std::path::{Path, PathBuf};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use vltava_host::fs;
+use vltava_types::{Offset, TopicId};
 
-use super::contents::{JournalContents, is_log_of, runs, share_segment};
-use super::format::{self, Entry};
+use super::contents::{JournalContents, is_log_of, runs};
+use super::format::Entry;
+use super::merge::for_each_part;
 use super::target::Target;
+use super::unreplayed::{Unreplayed, keep_file};
 use super::{FILE_NAMES, Journal, live_files, mount, sync_together, volume};
 use crate::error::{AtPath, ignore_if_full};
-use crate::file::lazy_file::LazyFile;
 use crate::file::names::{DELETE_SUFFIX, name_of, parse_unique_name};
 use crate::file::remove_if_present;
 use crate::file::tail::RESERVE_FILE;
-use crate::{OffsetCheckpoint, PartitionName, SetAsideReason, StorageError, set_aside, set_aside_bytes};
+use crate::{OffsetCheckpoint, PartitionName, StorageError};
 
 impl Journal {
     /// Restores all journaled bytes to their segments, durably, and removes the journal. The caller must sync the log
@@ -23,8 +26,9 @@ impl Journal {
         let contents = JournalContents::read_with(log_dir, self.journal_dir())?;
         // Its space is for the appends that the segments lack.
         remove_if_present(&log_dir.join(RESERVE_FILE))?;
-        let is_complete =
-            self.restore(&contents, clean_shutdown, log_starts).inspect_err(|error| explain_if_full(log_dir, error))?;
+        let is_complete = self
+            .restore(&contents, clean_shutdown, log_starts)
+            .inspect_err(|error| explain_if_full(log_dir, &contents, error))?;
         for path in &contents.corrupt_files {
             tracing::warn!(path = %path.display(), "part of the journal is torn, corrupt or missing");
         }
@@ -35,7 +39,7 @@ impl Journal {
             );
         }
         live_files::clear(log_dir)?;
-        contents.files.iter().for_each(|path| volume::remove_replayed(path, log_dir));
+        contents.files.iter().for_each(|file| volume::remove_replayed(&file.path, log_dir));
         FILE_NAMES.iter().try_for_each(|name| remove_if_present(&log_dir.join(name)))?;
         if let Some(volume) = self.volume.get() {
             ignore_if_full(mount::record(log_dir, &volume.root))?;
@@ -49,19 +53,26 @@ impl Journal {
     /// Replays the entries of logs that are now in one of `others`, before any directory loads. `on_found` gets the
     /// index of such a directory. [`Journal::replay`] sets aside what this has not restored.
     pub(crate) fn replay_into(&self, others: &[&Path], on_found: impl Fn(usize)) -> Result<(), StorageError> {
-        for (log, entries) in &JournalContents::read_with(&self.log_dir, self.journal_dir())?.entries {
-            if is_log_of(&self.log_dir.join(log), &entries[0])? {
-                continue;
-            }
-            for (index, other) in others.iter().enumerate() {
-                if is_log_of(&other.join(log), &entries[0])? {
-                    on_found(index);
-                    let mut segments = Vec::new();
-                    let is_restored = write_log(&other.join(log), entries, &mut segments)?.is_empty();
-                    sync_segments(other, segments)?;
-                    self.replayed_elsewhere.lock().extend(is_restored.then(|| log.clone()));
+        let files = JournalContents::read_with(&self.log_dir, self.journal_dir())?.files;
+        let mut moved = vec![BTreeSet::new(); others.len()];
+        for (log, summary) in files.iter().flat_map(|file| &file.logs) {
+            if !is_log_of(&self.log_dir.join(log), summary.topic_id)? {
+                for (other, moved) in others.iter().zip(&mut moved) {
+                    moved.extend(is_log_of(&other.join(log), summary.topic_id)?.then(|| log.clone()));
                 }
             }
+        }
+        for (index, moved) in moved.iter().enumerate().filter(|(_, moved)| !moved.is_empty()) {
+            on_found(index);
+            let (mut segments, mut restored) = (Segments::new(others[index]), moved.clone());
+            for_each_part(&files, |log, entries| {
+                if moved.contains(log) && !segments.write(log, entries)?.is_empty() {
+                    restored.remove(log);
+                }
+                Ok(())
+            })?;
+            segments.sync()?;
+            self.replayed_elsewhere.lock().extend(restored);
         }
         Ok(())
     }
@@ -74,42 +85,50 @@ impl Journal {
         log_starts: &OffsetCheckpoint,
     ) -> Result<bool, StorageError> {
         let replayed_elsewhere = std::mem::take(&mut *self.replayed_elsewhere.lock());
-        let (mut segments, mut unreplayed) = (Vec::new(), Vec::new());
-        for (log, entries) in contents.entries.iter().filter(|(log, _)| !replayed_elsewhere.contains(*log)) {
-            let mut left = write_log(&self.log_dir.join(log), entries, &mut segments)?;
+        let (mut segments, mut unreplayed) =
+            (Segments::new(&self.log_dir), Unreplayed::new(&self.log_dir, FILE_NAMES[0]));
+        // The number of each log's entries that are set aside. `None` for a deleted log.
+        let mut misfits: BTreeMap<String, Option<usize>> = BTreeMap::new();
+        for_each_part(&contents.files, |log, entries| {
+            if replayed_elsewhere.contains(log) {
+                return Ok(());
+            }
+            let mut left = segments.write(log, entries)?;
             // A deletion on a full disk cannot cancel its entries.
-            let log_start_offset = log.parse().ok().and_then(|name| log_starts.get(&name)).unwrap_or_default();
-            left.retain(|entry| log_start_offset < entry.offsets.end);
+            let log_start_offset = || log.parse().ok().and_then(|name| log_starts.get(&name)).unwrap_or_default();
+            left.retain(|entry| log_start_offset() < entry.offsets.end);
             // A clean shutdown has synced all segments, so its journal is from an earlier copy of the directory.
-            if !left.is_empty() && !clean_shutdown && !self.was_deleted(log, left[0])? {
-                tracing::error!(partition = log, entries = left.len(), "journal entries do not fit into any log");
-                unreplayed.extend(left.into_iter().map(|entry| (log.as_str(), entry)));
+            if left.is_empty() || clean_shutdown {
+                return Ok(());
             }
-        }
-        sync_segments(&self.log_dir, segments)?;
-        let reason = SetAsideReason::UnreplayedJournal;
-        if !unreplayed.is_empty() {
-            set_aside_bytes(&self.log_dir, FILE_NAMES[0], &format::encode(&unreplayed), reason)?;
-        }
-        for path in &contents.unreadable_files {
-            if path.parent() == Some(&self.log_dir) {
-                set_aside(path, reason)?;
-            } else {
-                set_aside_bytes(&self.log_dir, name_of(path), &fs::read(path).at(path)?, reason)?;
+            if !misfits.contains_key(log) {
+                misfits.insert(log.to_owned(), (!self.was_deleted(log, left[0].topic_id)?).then_some(0));
             }
+            let Some(Some(count)) = misfits.get_mut(log) else { return Ok(()) };
+            *count += left.len();
+            left.into_iter().try_for_each(|entry| unreplayed.push(log, entry))
+        })?;
+        misfits.retain(|_, count| count.is_some());
+        for (partition, entries) in &misfits {
+            tracing::error!(partition, entries, "journal entries do not fit into any log");
         }
-        Ok(unreplayed.is_empty())
+        segments.sync()?;
+        unreplayed.flush()?;
+        for file in contents.files.iter().filter(|file| file.is_unreadable) {
+            keep_file(&self.log_dir, &file.path)?;
+        }
+        Ok(misfits.is_empty())
     }
 
-    /// Whether the entry's log has been renamed for deletion.
-    fn was_deleted(&self, log: &str, entry: &Entry) -> Result<bool, StorageError> {
+    /// Whether the log has been renamed for deletion.
+    fn was_deleted(&self, log: &str, topic_id: TopicId) -> Result<bool, StorageError> {
         let Ok(name) = log.parse().map(|name: PartitionName| name.shortened()) else { return Ok(false) };
-        if is_log_of(&self.log_dir.join(log), entry)? {
+        if is_log_of(&self.log_dir.join(log), topic_id)? {
             return Ok(false);
         }
         for found in fs::read_dir(&self.log_dir).at(&self.log_dir)? {
             let path = found.at(&self.log_dir)?.path();
-            if parse_unique_name(name_of(&path), DELETE_SUFFIX).as_ref() == Some(&name) && is_log_of(&path, entry)? {
+            if parse_unique_name(name_of(&path), DELETE_SUFFIX).as_ref() == Some(&name) && is_log_of(&path, topic_id)? {
                 return Ok(true);
             }
         }
@@ -117,46 +136,60 @@ impl Journal {
     }
 }
 
-/// Writes a log's entries, and adds their segments to `segments`. Returns the entries that do not fit.
-fn write_log<'a>(
-    directory: &Path,
-    entries: &'a [Entry],
-    segments: &mut Vec<PathBuf>,
-) -> Result<Vec<&'a Entry>, StorageError> {
-    let mut left = Vec::new();
-    for entries in entries.chunk_by(share_segment) {
-        let target = if is_log_of(directory, &entries[0])? { Target::open(directory, &entries[0])? } else { None };
-        let Some(mut target) = target else {
-            left.extend(entries);
-            continue;
-        };
+/// The segments of one log directory that a replay writes to.
+struct Segments<'a> {
+    log_dir: &'a Path,
+    /// By log, topic id and base offset. `None` for one that does not exist.
+    targets: BTreeMap<(String, TopicId, Offset), Option<Target>>,
+}
+
+impl<'a> Segments<'a> {
+    const fn new(log_dir: &'a Path) -> Self {
+        Self { log_dir, targets: BTreeMap::new() }
+    }
+
+    /// Writes the next entries of a log, and returns those that do not fit.
+    fn write<'e>(&mut self, log: &str, entries: &'e [Entry]) -> Result<Vec<&'e Entry>, StorageError> {
+        let mut left = Vec::new();
         for run in runs(entries) {
-            if !target.write(run)? {
+            if !self.target(log, &run[0])?.map_or(Ok(false), |target| target.write(run))? {
                 left.extend(run);
             }
         }
-        segments.push(target.path().to_owned());
+        Ok(left)
     }
-    Ok(left)
-}
 
-fn sync_segments(log_dir: &Path, segments: Vec<PathBuf>) -> Result<(), StorageError> {
-    if !segments.is_empty() {
-        tracing::info!(log_dir = %log_dir.display(), segments = segments.len(), "replayed the journal");
-    }
-    if !sync_together(log_dir, segments.len())? {
-        for segment in segments {
-            LazyFile::open_and_keep(segment)?.sync_data()?;
+    fn target(&mut self, log: &str, entry: &Entry) -> Result<Option<&mut Target>, StorageError> {
+        let key = (log.to_owned(), entry.topic_id, entry.segment_base_offset);
+        if !self.targets.contains_key(&key) {
+            let directory = self.log_dir.join(log);
+            let target = if is_log_of(&directory, entry.topic_id)? { Target::open(&directory, entry)? } else { None };
+            self.targets.insert(key.clone(), target);
         }
+        Ok(self.targets.get_mut(&key).and_then(Option::as_mut))
     }
-    Ok(())
+
+    fn sync(self) -> Result<(), StorageError> {
+        let targets: Vec<_> = self.targets.into_values().flatten().collect();
+        if !targets.is_empty() {
+            tracing::info!(log_dir = %self.log_dir.display(), segments = targets.len(), "replayed the journal");
+        }
+        if !sync_together(self.log_dir, targets.len())? {
+            for target in targets {
+                target.file.sync_data()?;
+            }
+        }
+        Ok(())
+    }
 }
 
-fn explain_if_full(log_dir: &Path, error: &StorageError) {
+fn explain_if_full(log_dir: &Path, contents: &JournalContents, error: &StorageError) {
     if matches!(error, StorageError::Full { .. }) {
+        let mib =
+            contents.files.iter().map(|file| file.end.position).sum::<u64>().div_ceil(1 << 20).next_multiple_of(128);
         tracing::error!(
             log_dir = %log_dir.display(),
-            "the disk is too full to restore records from the journal; free 128 MiB and start again. Do not delete \
+            "the disk is too full to restore records from the journal; free {mib} MiB and start again. Do not delete \
              vltava-journal-0 or vltava-journal-1: they may hold the only copy of acknowledged records"
         );
     }

@@ -22,10 +22,12 @@ use crate::segment::index::OffsetIndex;
 use crate::segment::scan::Scan;
 
 pub(super) struct Target {
-    file: LazyFile,
+    pub file: LazyFile,
     length: u64,
     /// The position of a batch that does not follow the next run.
     scan_from: u64,
+    /// Where the last run ended, and whether it was written. A long run arrives in parts.
+    last_run: Option<(u64, bool)>,
 }
 
 impl Target {
@@ -43,17 +45,21 @@ impl Target {
             let before = index.last_where(|entry| u64::from(entry.position) < first.position.min(length))?;
             scan_from = before.map_or(0, |entry| entry.position.into());
         }
-        Ok(Some(Self { file: LazyFile::new(path), length, scan_from }))
-    }
-
-    pub fn path(&self) -> &Path {
-        self.file.path()
+        Ok(Some(Self { file: LazyFile::new(path), length, scan_from, last_run: None }))
     }
 
     /// Writes consecutive entries. Returns false if the segment lacks the bytes before them, or may have another history.
     pub fn write(&mut self, run: &[Entry]) -> Result<bool, StorageError> {
         let position = run[0].position;
-        if self.length < position || !self.fits(run)? {
+        let fits = match self.last_run.filter(|(end, _)| *end == position) {
+            Some((_, was_written)) => was_written && self.fits(run, position, true)?,
+            None => {
+                let is_continuation = !run[0].is_unrecorded || run[0].offsets.start == Offset(0);
+                position <= self.length && self.fits(run, self.scan_from.min(position), is_continuation)?
+            }
+        };
+        self.last_run = Some((run[run.len() - 1].end(), fits));
+        if !fits {
             return Ok(false);
         }
         // Write even if the segment seems to match: after a failed sync, the page cache can hold bytes that the disk
@@ -65,12 +71,11 @@ impl Target {
         Ok(true)
     }
 
-    fn fits(&self, run: &[Entry]) -> Result<bool, StorageError> {
+    fn fits(&self, run: &[Entry], scan_from: u64, mut is_continuation: bool) -> Result<bool, StorageError> {
         let first = &run[0];
         let mut journaled = run.iter().flat_map(|entry| batches(&entry.bytes).map_while(Result::ok)).peekable();
         let epoch = journaled.peek().map(|batch| batch.header.partition_leader_epoch);
-        let mut is_continuation = !first.is_unrecorded || first.offsets.start == Offset(0);
-        let mut scan = Scan::new(&self.file, self.scan_from, self.length, Scan::SHORT);
+        let mut scan = Scan::new(&self.file, scan_from, self.length, Scan::SHORT);
         while let Some(stored) = none_if_corrupt(scan.next())? {
             let differs = if stored.position < first.position {
                 // Compaction may have moved the run's offsets to an earlier position.

@@ -9,21 +9,22 @@
 //! Only a file that is linked, or has a recorded salt, is ever replayed. The directories of other runs are left over
 //! from a crash or have returned with an old volume. Their records are set aside, unless the segments have them.
 
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use bytes::Bytes;
 use vltava_host::fs::{self, FileExt};
 use vltava_host::random;
 use vltava_types::DirectoryId;
 
 use super::contents::is_in_segment;
+use super::merge::for_each_part;
+use super::reader::Summary;
+use super::unreplayed::{Unreplayed, keep_file};
 use super::writer::Writer;
 use super::{FILE_NAMES, format, mount};
+use crate::StorageError;
 use crate::error::AtPath;
 use crate::file::lock::{LOCK_FILE, Lock};
 use crate::file::names::{name_of, strip_unique_suffix};
-use crate::{SetAsideReason, StorageError, set_aside_bytes};
 
 const SUFFIX: &str = "-journal";
 
@@ -131,17 +132,21 @@ fn remove_leftover(directory: &Path, log_dir: &Path) -> Result<(), StorageError>
     let _lock = Lock::take_if_exists(directory)?;
     for name in FILE_NAMES {
         let path = directory.join(name);
-        let bytes = match fs::read(&path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => continue,
-            read => Bytes::from(read.at(&path)?),
-        };
-        let decoded = format::decode_with(&bytes, None);
-        let entries = decoded.entries.iter().flat_map(|(log, entries)| entries.iter().map(|it| (log.as_str(), it)));
-        let unexplained: Vec<_> = entries.filter(|(log, entry)| !is_in_segment(&log_dir.join(log), entry)).collect();
-        if decoded.is_unreadable || !unexplained.is_empty() {
+        let file = Summary::read(&path, None)?;
+        let (mut unreplayed, mut is_kept) = (Unreplayed::new(log_dir, name), file.is_unreadable);
+        if file.is_unreadable {
+            keep_file(log_dir, &path)?;
+        }
+        for_each_part(&[file], |log, entries| {
+            for entry in entries.iter().filter(|entry| !is_in_segment(&log_dir.join(log), entry)) {
+                is_kept = true;
+                unreplayed.push(log, entry)?;
+            }
+            Ok(())
+        })?;
+        unreplayed.flush()?;
+        if is_kept {
             tracing::warn!(path = %path.display(), "found the journal of another run, with records that no log has");
-            let kept = if decoded.is_unreadable { bytes.clone() } else { format::encode(&unexplained).into() };
-            set_aside_bytes(log_dir, name, &kept, SetAsideReason::UnreplayedJournal)?;
         }
     }
     remove_directory(directory)

@@ -12,15 +12,10 @@ use vltava_host::random;
 
 use super::JournalAppend;
 use super::format::{self, FIRST_ENTRY_POSITION};
+use super::size::{BASE_BYTES, MIN_BYTES, grown};
 use crate::StorageError;
 use crate::error::AtPath;
 use crate::file::lazy_file::LazyFile;
-
-/// The file's first size, and the most zeros in one write.
-pub(super) const MIN_BYTES: u64 = if cfg!(vltava_sim) { 2 << 10 } else { 1 << 20 };
-
-/// The file grows to a multiple of this size. The commit that needs the space waits for it.
-const STEP_BYTES: u64 = if cfg!(vltava_sim) { 1 << 10 } else { 128 << 10 };
 
 /// The memory of a larger commit is not kept for the next one.
 const MAX_KEPT_BYTES: usize = 1 << 20;
@@ -78,12 +73,20 @@ impl Writer {
     /// Extends the file with zeros to at least `size`.
     pub fn grow_to(&mut self, size: u64) -> Result<(), StorageError> {
         while self.size < size {
-            let length = MIN_BYTES.min(size.next_multiple_of(STEP_BYTES) - self.size);
+            let length = MIN_BYTES.min(grown(size) - self.size);
             let mut blocks = std::mem::take(&mut self.spare);
             blocks.fill(length as usize, |zeros| zeros.resize(zeros.len() + length as usize, 0));
             self.write_durably(blocks, self.size)?;
             self.size += length;
         }
+        Ok(())
+    }
+
+    /// Frees the space beyond [`BASE_BYTES`]. It needs no sync, because no live entry is there.
+    pub fn shrink(&mut self) -> Result<(), StorageError> {
+        assert_eq!(self.position, FIRST_ENTRY_POSITION as u64, "only an empty file shrinks");
+        self.file.descriptor()?.set_len(BASE_BYTES).at_or_full(self.file.path())?;
+        self.size = BASE_BYTES;
         Ok(())
     }
 

@@ -11,7 +11,7 @@ use super::Log;
 use super::deletion_guard::DeletionGuard;
 use crate::error::{AtPath, ignore_if_full};
 use crate::file::lazy_file::LazyFile;
-use crate::file::pacer::SYNC_BYTES;
+use crate::file::pacer::{LOGS_PER_STEP, SYNC_BYTES};
 use crate::journal::JournalAppend;
 use crate::segment::Segment;
 use crate::state::epoch_checkpoint::{EpochCheckpoint, EpochsVersion};
@@ -125,8 +125,22 @@ pub struct RecoveryCheckpoint {
 impl RecoveryCheckpoint {
     /// Syncs the indexes in advance, and yields to commits. One that fails is left to the checkpoint, which reports that.
     pub fn sync_indexes(&mut self, pacer: &Pacer) {
-        self.indexes
-            .retain(|index| pacer.step(PacedJob::Checkpoint, || (index.sync_data().is_err(), SYNC_BYTES as u64)));
+        Self::sync_indexes_together(std::slice::from_mut(self), pacer);
+    }
+
+    /// [`RecoveryCheckpoint::sync_indexes`] for many logs, with fewer writes.
+    pub fn sync_indexes_together(checkpoints: &mut [Self], pacer: &Pacer) {
+        for batch in checkpoints.chunks_mut(LOGS_PER_STEP) {
+            pacer.step(PacedJob::Checkpoint, || {
+                batch.iter().flat_map(|checkpoint| &checkpoint.indexes).for_each(|index| index.start_sync());
+                let mut bytes = 0;
+                for checkpoint in batch.iter_mut().filter(|checkpoint| !checkpoint.indexes.is_empty()) {
+                    checkpoint.indexes.retain(|index| index.sync_data().is_err());
+                    bytes += SYNC_BYTES as u64;
+                }
+                ((), bytes)
+            });
+        }
     }
 
     /// Whether this is still valid, if `current` was just taken from the partition.

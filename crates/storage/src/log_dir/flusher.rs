@@ -26,7 +26,6 @@ use tokio::time::Instant;
 use vltava_host::{data_threads, task};
 use vltava_types::mutation;
 
-use crate::error::AtPath;
 use crate::file::pacer::{Flushed, SYNC_BYTES, pause};
 use crate::{Flush, Journal, LogDir, StorageError};
 

@@ -7,10 +7,9 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use vltava_host::fs::FileExt;
 use vltava_types::Offset;
 
-use crate::error::{AtPath, none_if_corrupt};
+use crate::error::none_if_corrupt;
 use crate::file::names::name_of;
 use crate::file::names::{LOG_SUFFIX, file_path};
 use crate::segment::Segment;

@@ -128,7 +128,7 @@ impl Salvage {
         paths.extend(std::iter::from_fn(|| self.files.pop_front_if(|path| is_journal(path))));
         let mut found = Vec::new();
         for path in paths {
-            let (appends, is_damaged) = journal::decode_appends(&fs::read(&path).at(&path)?.into());
+            let (appends, is_damaged) = journal::read_appends(&path)?;
             for (log, bytes) in appends {
                 // An entry has a checksum of its own.
                 for batch in batches(&bytes).map_while(Result::ok) {

@@ -1,4 +1,4 @@
-//! Copies or links segments into an item.
+//! Copies or links files into an item.
 
 use std::path::Path;
 
@@ -7,6 +7,7 @@ use vltava_host::fs::{self, FileExt};
 use super::{SetAsideReason, build};
 use crate::StorageError;
 use crate::error::{AtPath, none_if_corrupt};
+use crate::file::lazy_file::LazyFile;
 use crate::file::names::{LOG_SUFFIX, file_path, name_of};
 use crate::segment::Segment;
 use crate::state::partition_metadata;
@@ -32,6 +33,13 @@ pub(crate) fn set_aside_segments(
     build(log_dir, name_of(directory), u128::from_be_bytes(vltava_host::random::bytes()), reason, fill).map(drop)
 }
 
+/// Keeps a copy of a file from outside the log directory. Durable on return.
+pub(crate) fn set_aside_copy(log_dir: &Path, path: &Path, reason: SetAsideReason) -> Result<(), StorageError> {
+    let (file, name) = (LazyFile::for_reading(path.to_owned())?, name_of(path));
+    let fill = |item: &Path| copy_file(&file, 0, u64::MAX, &item.join(name));
+    build(log_dir, name, u128::from_be_bytes(vltava_host::random::bytes()), reason, fill).map(drop)
+}
+
 pub(crate) fn link(segment: &Segment, target: &Path) -> Result<(), StorageError> {
     segment.file().sync_data()?;
     // Some file systems have no hard links. Any other cause makes the copy fail too.
@@ -39,9 +47,13 @@ pub(crate) fn link(segment: &Segment, target: &Path) -> Result<(), StorageError>
 }
 
 pub(crate) fn copy(segment: &Segment, start: u64, target: &Path) -> Result<(), StorageError> {
-    let source = segment.file().handle()?;
+    copy_file(segment.file(), start, segment.size(), target)
+}
+
+fn copy_file(original: &LazyFile, start: u64, end: u64, target: &Path) -> Result<(), StorageError> {
+    let source = original.handle()?;
     // A damaged file may be shorter than the segment.
-    let end = source.metadata().at(segment.path())?.len().min(segment.size());
+    let end = source.metadata().at(original.path())?.len().min(end);
     let file = fs::OpenOptions::new().write(true).create_new(true).open(target).at_or_full(target)?;
     // A copy that cannot succeed must not take the space of other logs at each retry.
     if fs::space(target).is_ok_and(|space| space.available_bytes < end.saturating_sub(start)) {
@@ -50,7 +62,7 @@ pub(crate) fn copy(segment: &Segment, start: u64, target: &Path) -> Result<(), S
     let mut buffer = Vec::new();
     for position in (start..end).step_by(COPY_BYTES as usize) {
         buffer.resize((end - position).min(COPY_BYTES) as usize, 0);
-        source.read_exact_at(&mut buffer, position).at(segment.path())?;
+        source.read_exact_at(&mut buffer, position).at(original.path())?;
         file.write_all_at(&buffer, position - start).at_or_full(target)?;
     }
     file.sync_data().at_or_full(target)

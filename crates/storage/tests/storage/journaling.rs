@@ -2,6 +2,7 @@
 //! real ones.
 
 mod damage;
+mod growth;
 mod volume;
 
 use std::collections::BTreeMap;

@@ -54,7 +54,7 @@ fn announce(config: &BrokerConfig, image: &ClusterImage) {
 
 /// Returns false if a directory should be tried again.
 async fn record(finalized: &BTreeMap<String, i16>, directories: Vec<Weak<LogDir>>, reserve_bytes: u64) -> bool {
-    let has_journal = finalized.get(features::STORAGE_VERSION.name).is_some_and(|level| *level >= 1);
+    let storage_level = finalized.get(features::STORAGE_VERSION.name).copied().unwrap_or(0);
     // The first release rejects a directory with any recorded level, so the levels that it supports are not recorded.
     let mut levels = finalized.clone();
     levels.retain(|name, level| SupportedFeatures::first_release().check(name, *level).is_err());
@@ -64,9 +64,10 @@ async fn record(finalized: &BTreeMap<String, i16>, directories: Vec<Weak<LogDir>
             if let Err(error) = directory.require_features(&levels) {
                 tracing::warn!(log_dir = %directory.path().display(), %error, "cannot record the feature levels");
                 is_done &= !error.is_full();
-            } else if has_journal {
+            } else if storage_level >= 1 {
                 // Enable the journal only after the level is recorded, so that a release that would ignore the journal
                 // rejects the directory.
+                directory.journal().allow_large_files(storage_level >= 2);
                 directory.journal().enable(reserve_bytes);
             }
         }

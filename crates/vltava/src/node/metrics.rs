@@ -25,6 +25,7 @@ use vltava_broker::Broker;
 use vltava_broker::group_lag::PartitionLag;
 use vltava_broker::replica_manager::LogDirStatus;
 use vltava_host::{clock, fs, output};
+use vltava_storage::LogDir;
 
 use super::view::NodeView;
 use out::Out;
@@ -94,6 +95,7 @@ impl Collector for Scrape {
             partitions(out, broker, replicas)?;
             traffic(out, broker)?;
             log_directories(out, &replicas.log_dirs)?;
+            journals(out, broker)?;
             set_aside::encode(out, &broker.replicas.set_aside_usage())?;
             cleaner(out, broker)?;
             group_lags(out, broker)?;
@@ -377,6 +379,20 @@ fn log_directories(out: &mut Out<'_, '_>, directories: &[LogDirStatus]) -> fmt::
     out.family("vltava_log_dir_usable_bytes", "Usable free space on a log directory's file system", directories, |d| {
         (of(&d.path), d.usable_bytes.and_then(|bytes| bytes.try_into().ok()).unwrap_or(-1))
     })
+}
+
+fn journals(out: &mut Out<'_, '_>, broker: &Broker) -> fmt::Result {
+    let (disks, of) =
+        (broker.replicas.disks(), |dir: &LogDir| DirectoryLabel { log_dir: dir.path().display().to_string() });
+    out.family("vltava_journal_size_bytes", "Size of a log directory's journal files", disks, |disk| {
+        (of(&disk.log_dir), disk.log_dir.journal().size_bytes().cast_signed())
+    })?;
+    let fallbacks = disks.iter().map(|disk| (of(&disk.log_dir), disk.log_dir.journal().fallbacks()));
+    out.counters(
+        "vltava_journal_fallbacks",
+        "Flushes that synced a segment because the journal had no space",
+        fallbacks,
+    )
 }
 
 fn cleaner(out: &mut Out<'_, '_>, broker: &Broker) -> fmt::Result {

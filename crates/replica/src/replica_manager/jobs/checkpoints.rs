@@ -136,17 +136,13 @@ impl Checkpointer {
 /// The recovery points to checkpoint. Syncing their indexes yields to commits and can take long, so logs that were
 /// truncated, replaced or moved meanwhile are left for the next checkpoint.
 fn recovery_points(partitions: &[Arc<Partition>], disk: &Arc<Disk>) -> BTreeMap<PartitionName, RecoveryCheckpoint> {
-    let mut points = Vec::new();
-    for partition in partitions {
-        if let Some(mut point) = partition.recovery_checkpoint(disk) {
-            point.sync_indexes(disk.log_dir.pacer());
-            points.push((partition, point));
-        }
-    }
-    points.retain(|(partition, point)| {
+    let (changed, mut points): (Vec<_>, Vec<_>) =
+        partitions.iter().filter_map(|partition| Some((partition, partition.recovery_checkpoint(disk)?))).unzip();
+    RecoveryCheckpoint::sync_indexes_together(&mut points, disk.log_dir.pacer());
+    let valid = changed.into_iter().zip(points).filter(|(partition, point)| {
         partition.recovery_checkpoint(disk).is_some_and(|now| point.is_valid_beside(&now))
     });
-    points.into_iter().map(|(partition, point)| (partition.name().clone(), point)).collect()
+    valid.map(|(partition, point)| (partition.name().clone(), point)).collect()
 }
 
 impl DiskOffsets {

@@ -1,5 +1,7 @@
 //! Inspects a log directory: its identity, how it was shut down, and whether its checkpoints match its logs.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use vltava_host::fs;
@@ -21,7 +23,8 @@ pub(super) struct Checkpoints {
     log_starts: Option<OffsetCheckpoint>,
     cleaned: Option<OffsetCheckpoint>,
     clean_shutdown: bool,
-    journal: JournalContents,
+    /// The offsets of each log that are only in the journal.
+    journaled: BTreeMap<String, Range<Offset>>,
 }
 
 impl Checkpoints {
@@ -72,19 +75,20 @@ impl Checkpoints {
                 inspection.note(path, "a part of the journal is torn or corrupt; the next start skips it");
             }
         }
-        Ok(Self { recovery_points, high_watermarks, log_starts, cleaned, clean_shutdown, journal })
+        let journaled = journal.missing_from_segments()?;
+        Ok(Self { recovery_points, high_watermarks, log_starts, cleaned, clean_shutdown, journaled })
     }
 
-    pub fn state(&self, partition: &PartitionName) -> Result<CheckpointedState, StorageError> {
+    pub fn state(&self, partition: &PartitionName) -> CheckpointedState {
         let offset = |checkpoint: &Option<OffsetCheckpoint>| checkpoint.as_ref()?.get(partition);
         let recovery_point = offset(&self.recovery_points).unwrap_or_default();
-        let journaled = self.journal.missing_from_segments(&partition.to_string())?;
-        Ok(CheckpointedState {
-            recovery_point: journaled.as_ref().map_or(recovery_point, |offsets| offsets.start.min(recovery_point)),
+        let journaled = self.journaled.get(&partition.to_string());
+        CheckpointedState {
+            recovery_point: journaled.map_or(recovery_point, |offsets| offsets.start.min(recovery_point)),
             journaled_end: journaled.map(|offsets| offsets.end),
             log_start_offset: offset(&self.log_starts).unwrap_or_default(),
             clean_shutdown: self.clean_shutdown,
-        })
+        }
     }
 }
 
@@ -106,7 +110,7 @@ pub(super) fn inspect(log_dir: &Path, depth: Depth, inspection: &mut Inspection)
     let checkpoints = Checkpoints::read(log_dir, inspection)?;
     let mut found = vec![];
     for (name, path) in partitions(log_dir, inspection)? {
-        let state = checkpoints.state(&name)?;
+        let state = checkpoints.state(&name);
         let mut end_offset = partition::inspect(&path, state, depth, inspection)?;
         if let Some(journaled_end) = state.journaled_end {
             let what =

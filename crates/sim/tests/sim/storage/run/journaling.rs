@@ -9,7 +9,10 @@ type CommitFn = fn(&Journal, &mut [Flush]) -> Result<Commit, StorageError>;
 impl Run {
     /// Runs a journal operation, or any other operation on a journaled log.
     pub(super) fn step_with_journal(&mut self, index: usize) -> Outcome {
-        self.log_dirs.iter().for_each(|log_dir| log_dir.journal().enable(0));
+        for log_dir in &self.log_dirs {
+            log_dir.journal().allow_large_files(true);
+            log_dir.journal().enable(0);
+        }
         let Some(log) = &mut self.logs[index].log else { return self.create(index) };
         // Occasionally switch the topic to `page-cache` mode.
         log.set_journaled(self.random.below(16) > 0);
