@@ -2,7 +2,7 @@ apiVersion: v2
 name: vltava
 description: A Kafka-compatible event streaming cluster
 type: application
-version: 0.1.4
-appVersion: "0.1.4"
+version: 0.1.5
+appVersion: "0.1.5"
 # Node ids come from the label apps.kubernetes.io/pod-index.
 kubeVersion: ">=1.28.0-0"
