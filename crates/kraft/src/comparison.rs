@@ -37,7 +37,7 @@ pub struct Summary {
 /// The more certain kinds come first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lack {
-    /// A tombstone or a marker, although the replica has the records that it applies to.
+    /// The tombstone that ends a key, or the marker that ends a transaction, although the replica has their records.
     Ending(Offset),
     /// A record that the cleaner keeps. The other replica may be the faulty one, if it has missed a tombstone or a marker.
     Record(Offset),
@@ -109,7 +109,8 @@ impl Summary {
         self.offsets.contains(&offset) && gap.is_none_or(|gap| offset < gap.start)
     }
 
-    /// Where the replica would truncate its log to follow a leader with these epochs (KIP-279).
+    /// Where the replica would truncate its log to follow a leader with these epochs (KIP-279). A follower gets there in
+    /// several exchanges with its leader; here both histories are at hand.
     fn shared_end(&self, leader: &EpochCache) -> Offset {
         let mut end = self.offsets.end;
         for own in self.epochs.entries().iter().rev().filter(|own| own.start_offset < self.offsets.end) {

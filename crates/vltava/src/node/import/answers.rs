@@ -6,46 +6,56 @@ use vltava_kraft::comparison::{Content, Entry, Page, Summary};
 use vltava_peer::import::{self as wire, Answer, EpochStart, Kind, OffsetRange, Question};
 use vltava_replication::{EpochCache, EpochEntry};
 use vltava_storage::StorageError;
-use vltava_storage::import::KafkaLog;
+use vltava_storage::import::Contents;
 use vltava_types::{LeaderEpoch, Offset, ProducerId};
 
 use super::Examination;
 
 /// A log that the import carries over.
 pub(super) struct Replica {
-    pub log: KafkaLog,
-    pub cleanup_policy: String,
+    /// Indexes [`Examination::contents`].
+    pub directory_index: usize,
+    /// Indexes that directory's logs.
+    pub log_index: usize,
+    pub cleanup_policy: CleanupPolicy,
     /// Those that this node has reported as lost, or as a late start.
     pub reported_gaps: Vec<Range<Offset>>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct CleanupPolicy {
+    pub compacts: bool,
+    pub deletes: bool,
 }
 
 /// Blocks on the disk. A broker without the log gives empty answers.
 pub(super) fn answer(examination: &Examination, question: &Question) -> Answer {
     let replica = question.log().and_then(|id| examination.replicas.get(&id));
-    let answer = replica.map(|replica| replica.answer(question)).transpose().map(Option::unwrap_or_default);
+    let answer =
+        replica.map_or_else(|| Ok(Answer::default()), |replica| replica.answer(&examination.contents, question));
     let answer = answer.unwrap_or_else(|error| Answer { error: Some(error.to_string()), ..Answer::default() });
     Answer { question_id: question.id, ..answer }
 }
 
 impl Replica {
-    fn answer(&self, question: &Question) -> Result<Answer, StorageError> {
+    fn answer(&self, contents: &[Contents], question: &Question) -> Result<Answer, StorageError> {
+        let log = &contents[self.directory_index].logs[self.log_index];
         if let Some(start) = question.page_start {
-            let mut page = Page::starting_at(Offset(start).max(self.log.start_offset()));
-            let reached = self.log.read(page.end, |header, bytes| page.add(header, bytes))?;
+            let mut page = Page::starting_at(Offset(start).max(log.start_offset()));
+            let reached = log.read(page.end, |header, bytes| page.add(header, bytes))?;
             return Ok(page_to_wire(page.finish(reached)));
         }
         if !question.positions_of.is_empty() {
-            let positions = question.positions_of.iter().map(|offset| self.log.position_of(Offset(*offset)));
+            let positions = question.positions_of.iter().map(|offset| log.position_of(Offset(*offset)));
             return Ok(Answer { positions: positions.collect::<Result<_, _>>()?, ..Answer::default() });
         }
-        let is_compacted = self.cleanup_policy.contains("compact");
-        let is_only_compacted = is_compacted && !self.cleanup_policy.contains("delete");
-        let start = if is_only_compacted { self.log.start_offset() } else { self.log.retained_from() };
+        let CleanupPolicy { compacts, deletes } = self.cleanup_policy;
+        let start = if compacts && !deletes { log.start_offset() } else { log.retained_from() };
         Ok(summary_to_wire(&Summary {
-            offsets: start..self.log.end_offset()?,
+            offsets: start..log.end_offset()?,
             reported_gaps: self.reported_gaps.clone(),
-            cleaned_below: if is_compacted { Offset(i64::MAX) } else { self.log.cleaned_end() },
-            epochs: self.log.epochs.clone(),
+            cleaned_below: if compacts { Offset(i64::MAX) } else { log.cleaned_end() },
+            epochs: log.epochs.clone(),
         }))
     }
 }

@@ -1,6 +1,7 @@
 //! Reads what a Kafka node has left, and finds what stands in the way of its import. It changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
@@ -10,9 +11,9 @@ use vltava_host::fs;
 use vltava_kraft::{Adjustment, Converted, InternalLog, KafkaMetadata, LogEnd, Options, Replay, Unsupported};
 use vltava_storage::import::{Contents, Gap, GapKind, KafkaDirectory, KafkaLock, Stage};
 use vltava_storage::{METADATA_TOPIC_DIRECTORY, Survey};
-use vltava_types::{BrokerId, TopicPartition};
+use vltava_types::{BrokerId, Offset, TopicPartition};
 
-use super::answers::Replica;
+use super::answers::{CleanupPolicy, Replica};
 use super::{REFUSED, explain_lock};
 
 /// A refusal lists no more causes.
@@ -59,19 +60,18 @@ impl Examination {
             min_insync_replicas: if config.roles.broker { config.replication.min_insync_replicas } else { 0 },
         };
         let (mut local, mut replicas) = (Converted::default(), BTreeMap::new());
-        for log in contents.iter().flat_map(|contents| &contents.logs) {
+        let logs = contents.iter().enumerate().flat_map(|(directory_index, contents)| {
+            contents.logs.iter().enumerate().map(move |(log_index, log)| (directory_index, log_index, log))
+        });
+        for (directory_index, log_index, log) in logs {
             let topic = &log.partition.topic;
             if !vltava_kraft::is_left_out(topic) {
                 let (cleanup_policy, mut reported_gaps) = (cleanup_policy(&config, &metadata, topic), vec![]);
-                let is_compacted = cleanup_policy.contains("compact");
                 for gap in log.gaps(metadata.is_tiered(topic))? {
-                    report_gap(&log.directory, &gap, is_compacted, &options, &mut local);
-                    if gap.kind != GapKind::Cleaned && !(gap.kind == GapKind::BetweenSegments && is_compacted) {
-                        reported_gaps.push(gap.offsets);
-                    }
+                    reported_gaps.extend(report_gap(&log.directory, gap, cleanup_policy, &options, &mut local));
                 }
                 let id = TopicPartition { topic_id: log.topic_id, partition: log.partition.partition };
-                replicas.insert(id, Replica { log: log.clone(), cleanup_policy, reported_gaps });
+                replicas.insert(id, Replica { directory_index, log_index, cleanup_policy, reported_gaps });
             }
             let Some(mut internal) = InternalLog::of(topic) else { continue };
             for (path, _) in log.segments.values() {
@@ -110,29 +110,38 @@ impl Examination {
     }
 }
 
-fn report_gap(directory: &Path, gap: &Gap, is_compacted: bool, options: &Options, local: &mut Converted) {
+/// Returns the offsets that the comparison of replicas must skip. It still checks those that compaction may explain.
+fn report_gap(
+    directory: &Path,
+    gap: Gap,
+    policy: CleanupPolicy,
+    options: &Options,
+    local: &mut Converted,
+) -> Option<Range<Offset>> {
     const REMEDY: &str =
         "move that directory out of log.dirs, and put a backup or an in-sync replica's copy in its place";
     let lack = format!("{} lacks offsets {} to {}", directory.display(), gap.offsets.start, gap.offsets.end.plus(-1));
     let cause = match gap.kind {
-        GapKind::Cleaned => return,
+        GapKind::Cleaned => return None,
         GapKind::LostSegment => "A segment is lost",
-        GapKind::BetweenSegments if !is_compacted => {
+        GapKind::BetweenSegments if !policy.compacts => {
             "That is harmless if the topic was once compacted. Otherwise a segment is lost"
         }
         GapKind::BetweenSegments | GapKind::LateStart => {
             let detail =
                 format!("{lack}. Kafka has probably removed them. If a segment was lost instead, first {REMEDY}");
-            return local.adjustments.push(Adjustment::Gap(detail));
+            local.adjustments.push(Adjustment::Gap(detail));
+            return (gap.kind == GapKind::LateStart).then_some(gap.offsets);
         }
     };
     local.leave_behind(Unsupported::MissingRecords, format!("{lack}. {cause}: {REMEDY}"), options);
+    Some(gap.offsets)
 }
 
-fn cleanup_policy(config: &BrokerConfig, metadata: &KafkaMetadata, topic: &str) -> String {
+fn cleanup_policy(config: &BrokerConfig, metadata: &KafkaMetadata, topic: &str) -> CleanupPolicy {
     let dynamic = metadata.topic_config(topic, "cleanup.policy", config.node_id, "log.cleanup.policy");
-    let policy = dynamic.or(config.properties.get("log.cleanup.policy").map(String::as_str));
-    policy.unwrap_or("delete").to_owned()
+    let policy = dynamic.or(config.properties.get("log.cleanup.policy").map(String::as_str)).unwrap_or("delete");
+    CleanupPolicy { compacts: policy.contains("compact"), deletes: policy.contains("delete") }
 }
 
 /// Returns the directory of Kafka's metadata log.
