@@ -2,7 +2,7 @@
 
     VLTAVA_BINARY=target/release/vltava python3 tests/performance/many_partitions.py [--partitions 10000] [--directory DIR]
 
-Prints one line a figure. Nothing here passes or fails: tests/performance/README.md holds what was seen, and on what machine.
+Prints one line a figure. Nothing here passes or fails.
 """
 
 import argparse

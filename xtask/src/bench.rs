@@ -49,6 +49,9 @@ const BENCHMARKS: &[Benchmark] = &[
     benchmark("mirror", "A mirror beside MirrorMaker 2", || with_tools("mirror")),
     benchmark("queues", "Share groups beside Apache Kafka's", || with_tools("queues")),
     benchmark("quotas", "How closely a broker holds byte rate quotas", || with_tools("quotas")),
+    benchmark("race", "Kafka's own tools on both durability modes and on Apache Kafka", || {
+        module("python3".into(), "race")
+    }),
     benchmark("schemas", "The schema registry with 10,000 schemas, and validation", || with_tools("schema_registry")),
     benchmark("soak", "Whether three brokers' resource use stays flat for half an hour", || {
         script(install::confluent()?, "soak.py")
@@ -64,8 +67,8 @@ const BENCHMARKS: &[Benchmark] = &[
     benchmark("tiered", "Tiered storage on SeaweedFS", || install::seaweedfs().and_then(|_| with_tools("tiered"))),
     benchmark("tls", "Throughput with TLS, beside plaintext and Apache Kafka's TLS", || with_tools("tls_throughput")),
     benchmark("transactions", "Transactions beside Apache Kafka's", || with_tools("transactions")),
-    benchmark("uncached-followers", "What uncached writes on followers would cost their readers. Needs root", || {
-        module(install::confluent()?, "uncached_followers")
+    benchmark("wide", "Thousands of active partitions on a slow disk, and their restarts. Needs root", || {
+        module("python3".into(), "wide")
     }),
 ];
 

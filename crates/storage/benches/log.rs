@@ -1,6 +1,6 @@
 //! Benchmarks of a log, with the machine's own limits (`machine`) for comparison: `cargo bench -p vltava-storage`.
 //!
-//! Files go to the system's temporary directory, or below `TMPDIR`. The results are in tests/performance/README.md.
+//! Files go to the system's temporary directory, or below `TMPDIR`.
 
 use std::hint::black_box;
 use std::io::Write as _;

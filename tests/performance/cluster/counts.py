@@ -46,7 +46,7 @@ def lone_records(brokers: Brokers) -> Figures:
 def file_writes(brokers: Brokers, topic: str, window: Window) -> Figures:
     """The window is at least 10 seconds long, so that it includes writes that the brokers defer."""
     streamed, rates = count_events(brokers, topic, loads.FILE_WRITES, Window(2, max(10, window.seconds)),
-                                   probes.file_write_events())
+                                   probes.FILE_WRITES)
     writes = sum(rates.values())
     return {"writes_per_batch": writes * streamed["seconds"] / streamed["batches"] / brokers.size,
             "writes_per_second": writes, "records_per_batch": streamed["records"] / streamed["batches"]}

@@ -15,6 +15,15 @@ def table(header: list[str], rows: list[list[str]]) -> str:
     return "\n".join([lines[0], "|---" * len(columns) + "|", *lines[1:]]) if rows else ""
 
 
+def bold(text: str, missed: bool) -> str:
+    return f"**{text}**" if missed else text
+
+
+def goal(is_met: bool) -> str:
+    """The mark that follows a figure which has a goal."""
+    return " ✓" if is_met else " ✗"
+
+
 def spread(values: list[float]) -> str:
     median = number(statistics.median(values))
     return f"{median} ({number(min(values))}–{number(max(values))})" if len(values) > 1 else median

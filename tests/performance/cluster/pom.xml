@@ -6,12 +6,24 @@
   <artifactId>bench-cluster</artifactId>
   <version>1</version>
 
-  <!-- The Apache Kafka that `just bench cluster` measures. -->
+  <!-- The Apache Kafka that the benchmarks measure, and its tools. -->
   <dependencies>
     <dependency>
       <groupId>org.apache.kafka</groupId>
       <artifactId>kafka_2.13</artifactId>
       <version>4.4.0</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.kafka</groupId>
+      <artifactId>kafka-tools</artifactId>
+      <version>4.4.0</version>
+      <!-- The benchmark tools need only the broker's libraries. A second logger would replace slf4j-simple. -->
+      <exclusions>
+        <exclusion>
+          <groupId>*</groupId>
+          <artifactId>*</artifactId>
+        </exclusion>
+      </exclusions>
     </dependency>
     <dependency>
       <groupId>org.slf4j</groupId>

@@ -23,14 +23,7 @@ class Event(NamedTuple):
 SYSTEM_CALLS = Event("raw_syscalls:sys_enter")
 #: A thread that is preempted stays runnable, and has none of these state bits.
 VOLUNTARY_SWITCHES = Event("sched:sched_switch", "prev_state & 255")
-
-
-def file_write_events() -> list[Event]:
-    events = [Event(f"syscalls:sys_enter_{call}") for call in ("pwrite64", "pwritev", "pwritev2")]
-    listed = subprocess.check_output(["perf", "list", "--raw-dump", "tracepoint"], text=True).split()
-    # The opcodes are WRITEV, WRITE_FIXED, WRITE and WRITEV_FIXED. The tracepoint's name depends on the kernel.
-    writes = " || ".join(f"opcode == {opcode}" for opcode in (2, 5, 23, 61))
-    return events + [Event(name, writes) for name in listed if name.startswith("io_uring:io_uring_submit_")]
+FILE_WRITES = [Event(f"syscalls:sys_enter_{call}") for call in ("pwrite64", "pwritev", "pwritev2")]
 
 
 def thread_cpu_seconds(pids: list[int]) -> dict[Thread, float]:

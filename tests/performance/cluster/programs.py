@@ -3,6 +3,7 @@
 import os
 import re
 import subprocess
+import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -28,6 +29,6 @@ def fetch_kafka() -> str:
     if not class_path.exists() or class_path.stat().st_mtime < pom.stat().st_mtime:
         class_path.unlink(missing_ok=True)
         subprocess.run(["mvn", "--batch-mode", "--no-transfer-progress", "--quiet", "--file", pom,
-                        "dependency:build-classpath", f"-Dmdep.outputFile={class_path}"], check=True)
+                        "dependency:build-classpath", f"-Dmdep.outputFile={class_path}"], stdout=sys.stderr, check=True)
     os.environ["TOOLS_CLASS_PATH"] = str(class_path)
     return str(re.findall(r"kafka_2\.13-([\d.]+)\.jar", class_path.read_text())[0])

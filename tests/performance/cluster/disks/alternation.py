@@ -20,7 +20,7 @@ from ..results import Figures, Sample
 from ..run import Run
 from . import background, cases, device, rounds, slow_device, warm_pages
 from .background import Stream
-from .cases import BASELINE, KAFKA_FLUSH, KAFKAS, NO_IO_URING, Case, Disk
+from .cases import BASELINE, KAFKA_FLUSH, KAFKAS, Case, Disk
 from .java import JavaProducer
 
 #: Expected seconds of a round beyond its load, for the topic, the writeback and the deletion.
@@ -148,9 +148,8 @@ class Alternation:
         directory = Path(tempfile.mkdtemp(dir=parent))
         stack.callback(device.settle, parent)
         stack.callback(shutil.rmtree, directory, ignore_errors=True)
-        overrides = {"vltava.io.uring.enable": "false"} if system == NO_IO_URING else {}
         brokers = Brokers(KAFKA if system == KAFKA else FLUSH, directory, self.deadline, deletes_topics=True, size=size,
-                          overrides={"log.retention.check.interval.ms": "200", **overrides, **(settings or {}),
+                          overrides={"log.retention.check.interval.ms": "200", **(settings or {}),
                                      **self.run.overrides})
         brokers.system = system
         stack.callback(self.run.destroy, brokers)

@@ -6,11 +6,11 @@ from enum import Enum
 from .. import loads
 from ..loads import FLUSH, KAFKA, Client, Load
 
-KAFKA_FLUSH, NO_IO_URING, BASELINE = "kafka-flush", "no-io-uring", "baseline"
+KAFKA_FLUSH, BASELINE = "kafka-flush", "baseline"
 #: In the order of a round.
-SYSTEMS = [FLUSH, BASELINE, NO_IO_URING, KAFKA_FLUSH, KAFKA]
+SYSTEMS = [FLUSH, BASELINE, KAFKA_FLUSH, KAFKA]
 KAFKAS = (KAFKA, KAFKA_FLUSH)
-VLTAVAS = (FLUSH, BASELINE, NO_IO_URING)
+VLTAVAS = (FLUSH, BASELINE)
 
 
 class Disk(Enum):
@@ -39,16 +39,16 @@ def cheap(name: str, title: str, batch_bytes: int, connections: int = 8, lz4: bo
     return Load(name, title, batch_bytes=batch_bytes, lz4=lz4, client=Client.CHEAP, connections=connections)
 
 
-ONE_RECORD = Case(cheap("cheap-1kib", "one 1 KiB record", 1024), (NO_IO_URING, *KAFKAS))
+ONE_RECORD = Case(cheap("cheap-1kib", "one 1 KiB record", 1024), KAFKAS)
 ONE_CONNECTION = Case(cheap("cheap-16kib-1", "16 KiB, one connection", 16384, connections=1), (BASELINE, KAFKA))
-SMALL_BATCHES = Case(cheap("cheap-16kib", "16 KiB", 16384), (BASELINE, NO_IO_URING, *KAFKAS))
+SMALL_BATCHES = Case(cheap("cheap-16kib", "16 KiB", 16384), (BASELINE, *KAFKAS))
 LZ4 = Case(cheap("cheap-lz4", "16 KiB, lz4", 16384, lz4=True), (KAFKA,))
 LARGE_BATCHES = Case(cheap("cheap-1mb", "1 MB", 1_000_000), KAFKAS)
 CHEAP = [ONE_RECORD, ONE_CONNECTION, SMALL_BATCHES, LZ4, LARGE_BATCHES]
 
 JAVA = Case(Load("java", "Java's producer", batch_bytes=16384, client=Client.JAVA), KAFKAS)
 FRANZ = Case(replace(loads.SMALL_BATCHES, name="franz-16kib", title="franz-go, 16 KiB"), (KAFKA,))
-FIXED_RATE = Case(replace(loads.HIGH_RATE, name="franz-20k"), (NO_IO_URING, *KAFKAS))
+FIXED_RATE = Case(replace(loads.HIGH_RATE, name="franz-20k"), KAFKAS)
 
 
 def on_volume(case: Case, name: str, title: str, others: tuple[str, ...], partitions: int = 6) -> Case:

@@ -1,4 +1,4 @@
-"""An ext4 file system on a disk where each write takes 2 ms, and concurrent writes overlap. Needs root and FUSE.
+"""An ext4 file system on a disk whose writes each take a fixed time, and overlap. Needs root and FUSE.
 
 The disk is a loop device that does direct I/O to the file of `slow_device.c`.
 Cache flushes take no time, as on a cloud volume.
@@ -23,17 +23,19 @@ CONCURRENT_WRITERS = 8
 
 
 @contextmanager
-def file_system(directory: Path) -> Iterator[Path]:
+def file_system(directory: Path, write_microseconds: int = WRITE_MICROSECONDS,
+                size_bytes: int = SIZE_BYTES) -> Iterator[Path]:
     """The processes that use it must end before the block does."""
     program, image, mount_point = TARGET / "slow_device", directory / "slow.img", directory / "slow"
+    TARGET.mkdir(parents=True, exist_ok=True)
     run("cc", "-O2", "-Wall", "-o", program, Path(__file__).with_suffix(".c"))
     image.touch()
     mount_point.mkdir()
     with ExitStack() as stack:
         # A disk does not wait for a core. It also outlives an interrupt from the terminal, so that it can be unmounted.
         server = stack.enter_context(subprocess.Popen(
-            ["nice", "-n", "-20", "setpriv", "--pdeathsig", "KILL", program, image, str(SIZE_BYTES),
-             str(WRITE_MICROSECONDS)], stdout=subprocess.PIPE, start_new_session=True))
+            ["nice", "-n", "-20", "setpriv", "--pdeathsig", "KILL", program, image, str(size_bytes),
+             str(write_microseconds)], stdout=subprocess.PIPE, start_new_session=True))
         stack.callback(server.kill)
         if not (server.stdout and server.stdout.readline()):
             raise RuntimeError("the slow disk needs root and /dev/fuse")

@@ -2,14 +2,13 @@
 
 from ..goals import DISK_GOALS, disk_mb_per_second, peak_memory, ratio
 from ..loads import FLUSH, KAFKA
-from ..markdown import NOT_WARM, number, spread, table
+from ..markdown import NOT_WARM, bold, number, spread, table
 from ..results import Results, is_compiling
 from . import cases, volume
-from .cases import BASELINE, KAFKA_FLUSH, NO_IO_URING, Case, Disk
+from .cases import BASELINE, KAFKA_FLUSH, Case, Disk
 
-NAMES = {FLUSH: "Vltava", BASELINE: "baseline", NO_IO_URING: "without io_uring", KAFKA_FLUSH: "Kafka with flushes",
-         KAFKA: "Kafka"}
-COLUMNS = ["load", "Vltava", "baseline", "without io_uring", "÷ Kafka", "÷ Kafka with flushes", "CPU ÷ Kafka",
+NAMES = {FLUSH: "Vltava", BASELINE: "baseline", KAFKA_FLUSH: "Kafka with flushes", KAFKA: "Kafka"}
+COLUMNS = ["load", "Vltava", "baseline", "÷ Kafka", "÷ Kafka with flushes", "CPU ÷ Kafka",
            "bytes per byte", "at the device", "goal"]
 DETAILS = {"records_per_second": "records/s", "cpu_us_per_record": "CPU per record, µs",
            "client_cores": "client cores", "idle_cores": "idle cores", "mean_batch_bytes": "bytes per batch",
@@ -153,10 +152,6 @@ def memory_row(results: Results) -> Cells:
     value = ratio(peaks[FLUSH], peaks[KAFKA])
     return {"load": "highest resident memory, MB", **{NAMES[system]: number(peaks[system]) for system in cases.VLTAVAS},
             "÷ Kafka": bold(number(value), (value or 0) > DISK_GOALS.memory), "goal": f"{DISK_GOALS.memory} × Kafka"}
-
-
-def bold(text: str, missed: bool) -> str:
-    return f"**{text}**" if missed else text
 
 
 def with_baseline(text: str, baseline: float | None) -> str:

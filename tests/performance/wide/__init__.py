@@ -1,0 +1,1 @@
+"""A fixed rate over thousands of partitions, on steady brokers and through restarts."""
