@@ -21,6 +21,7 @@ use vltava_host::{clock, random, task};
 use vltava_metadata::controller::ControllerError;
 use vltava_metadata::controller::remote::{RemoteChange, RemoteLeader};
 use vltava_metadata::remote::{SegmentId, StoreId};
+use vltava_replica::memory::MemoryBudget;
 use vltava_replica::partition::{Partition, TierPosition};
 use vltava_replica::quota::Quota;
 use vltava_storage::{LogReader, PacedJob, PartitionName, ReadLimits, StorageError};
@@ -39,9 +40,8 @@ pub const MAX_SEGMENT_BYTES: u32 = if cfg!(vltava_sim) { 2 << 10 } else { 64 << 
 /// A larger batch is a block of its own.
 pub const BLOCK_BYTES: usize = if cfg!(vltava_sim) { 512 } else { 2 << 20 };
 
-/// The memory of all uploads in progress.
-const MAX_BUFFERED_BYTES: u32 = 2 * MAX_SEGMENT_BYTES;
-const MAX_CONCURRENT_UPLOADS: u32 = 16;
+/// A smaller upload counts as this large, which bounds the number of connections.
+const MIN_CHARGED_BYTES: u32 = MAX_SEGMENT_BYTES / 8;
 const CONCURRENT_READ_BACKS: usize = 4;
 const CONTROLLER_RETRY_PAUSE: Duration = Duration::from_millis(500);
 
@@ -154,7 +154,8 @@ impl Backlog {
 
 impl<'a> Uploader<'a> {
     pub fn new(node: &'a Node, store: &'a dyn Store) -> Self {
-        Self { node, store, memory: Semaphore::new(MAX_BUFFERED_BYTES as usize), quota: Quota::default() }
+        let segments = buffered_segments(MemoryBudget::new(&node.config).total_bytes());
+        Self { node, store, memory: Semaphore::new(segments * MAX_SEGMENT_BYTES as usize), quota: Quota::default() }
     }
 
     async fn upload_until(&self, partition: Arc<Partition>, leader: RemoteLeader, end: Offset) -> TopicPartition {
@@ -283,8 +284,14 @@ impl<'a> Uploader<'a> {
     }
 }
 
+/// How many full segments are uploaded at once: one for each 2 GiB of the broker's memory. A cloud limits the rate of
+/// each connection.
+fn buffered_segments(memory_bytes: usize) -> usize {
+    (memory_bytes / (2 << 30)).clamp(2, 16)
+}
+
 fn charge(bytes: u64) -> u32 {
-    u32::try_from(bytes).unwrap_or(u32::MAX).clamp(MAX_BUFFERED_BYTES / MAX_CONCURRENT_UPLOADS, MAX_SEGMENT_BYTES)
+    u32::try_from(bytes).unwrap_or(u32::MAX).clamp(MIN_CHARGED_BYTES, MAX_SEGMENT_BYTES)
 }
 
 /// Step 1. Blocks on the disk. `None` if nothing is left below `end`, or uploads have to stop.
