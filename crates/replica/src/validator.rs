@@ -5,14 +5,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::Semaphore;
 use tokio::task::coop::consume_budget;
-use vltava_host::task;
+use vltava_host::{data_threads, task};
 use vltava_protocol::batch::{
     BatchHeader, IdCollector, InvalidBatch, ValidatedBatch, ValidationRules, validate_observed,
     validate_observed_if_cheap,
 };
 
-/// Bounds the threads and the memory that expensive batches take. Each connection queues at most one more batch.
-const MAX_CONCURRENT_BATCHES: usize = 4;
+/// Expensive batches get as many threads as there are data threads, and at least this many. That also bounds their
+/// memory. Each connection queues at most one more batch.
+const MIN_CONCURRENT_BATCHES: usize = 4;
 
 /// The units of Tokio's cooperative budget that a task may use before it must yield.
 const UNITS_PER_TURN: usize = 128;
@@ -28,7 +29,7 @@ pub(crate) struct Validator {
 
 impl Default for Validator {
     fn default() -> Self {
-        Self { permits: Arc::new(Semaphore::new(MAX_CONCURRENT_BATCHES)) }
+        Self { permits: Arc::new(Semaphore::new(data_threads::count().max(MIN_CONCURRENT_BATCHES))) }
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
+use vltava_config::BrokerConfig;
 use vltava_host::schedule::Scheduler;
 use vltava_host::{clock, task};
 use vltava_metadata::ClusterImage;
@@ -19,6 +20,8 @@ use crate::replica_manager::hosted_partitions::HostedPartitions;
 use crate::replica_manager::local_broker::LocalBroker;
 
 const LOG_TARGET: &str = "vltava_replica::replica_manager::scrub";
+
+const RATE_CONFIG: &str = "vltava.scrub.bytes.per.second";
 
 /// Bytes read at a time.
 const STEP_BYTES: u64 = 256 << 10;
@@ -34,9 +37,10 @@ pub(crate) struct Scrubber {
     quota: Quota,
 }
 
-/// The totals of one round over the partitions that are due.
+/// The rate and the totals of one round over the partitions that are due.
 #[derive(Default)]
 struct Round {
+    bytes_per_second: f64,
     segments: u64,
     bytes: u64,
     corrupt: u64,
@@ -66,13 +70,18 @@ impl Scrubber {
             job.wait(std::mem::replace(&mut pause, interval.min(MAX_PAUSE))).await;
             let Some(scrubber) = scrubber.upgrade() else { return };
             let (started, mut round, mut is_complete) = (Instant::now(), Round::default(), true);
-            for (late_by, partition) in scrubber.due_partitions(interval) {
+            let due = scrubber.due_partitions(interval);
+            if !due.is_empty() {
+                let stored_bytes = scrubber.partitions.all().iter().map(|partition| partition.size_bytes()).sum();
+                round.bytes_per_second = bytes_per_second(&broker.config, stored_bytes, interval);
+            }
+            for (late_by, partition) in due {
                 if is_complete {
                     job.set_due_since(late_by);
                 }
                 is_complete &= scrubber.scrub(&partition, &mut round).await;
             }
-            if let Round { segments: segments @ 1.., bytes, corrupt } = round {
+            if let Round { segments: segments @ 1.., bytes, corrupt, .. } = round {
                 let seconds = started.elapsed().as_secs();
                 tracing::info!(target: LOG_TARGET, segments, bytes, corrupt, seconds, "scrubbed closed segments");
                 task::blocking(move || scrubber.progress.save()).await;
@@ -145,12 +154,22 @@ impl Scrubber {
                 }
             };
             round.bytes += bytes;
-            let bytes_per_second = self.broker.config.storage.scrub_bytes_per_second as f64;
-            let due = Instant::now() + self.quota.pause_after(bytes, bytes_per_second, began);
+            let due = Instant::now() + self.quota.pause_after(bytes, round.bytes_per_second, began);
             let yields_until = partition.disk().log_dir.pacer().charge(PacedJob::Scrub, bytes);
             sleep_until(yields_until.map_or(due, |until| until.max(due))).await;
         }
         Ok(())
+    }
+}
+
+/// The configured rate. The default one is raised so that a round takes half of the interval, which leaves time for
+/// growth and for yielding to commits.
+fn bytes_per_second(config: &BrokerConfig, stored_bytes: u64, interval: Duration) -> f64 {
+    let rate = config.storage.scrub_bytes_per_second as f64;
+    if config.properties.contains_key(RATE_CONFIG) {
+        rate
+    } else {
+        rate.max(2.0 * stored_bytes as f64 / interval.as_secs_f64())
     }
 }
 
@@ -160,4 +179,21 @@ fn next_closed_segment(partition: &Partition, offset: Offset, end_offset: Offset
         let mut closed = log.scrub_closed_segments(high_watermark.min(end_offset));
         closed.find(|segment| offset < segment.end_offset())
     })?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_default_rate_follows_the_stored_bytes() {
+        for (configured, stored_bytes, expected) in
+            [(None, 1 << 20, 4 << 20), (None, 1 << 35, 64 << 20), (Some("1000"), 1 << 35, 1000)]
+        {
+            let properties = [("node.id", "1")].into_iter().chain(configured.map(|rate| (RATE_CONFIG, rate)));
+            let properties = properties.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+            let config = BrokerConfig::from_properties(&properties, "localhost").unwrap().config;
+            assert_eq!(bytes_per_second(&config, stored_bytes, Duration::from_secs(1024)) as u64, expected);
+        }
+    }
 }
