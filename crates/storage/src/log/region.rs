@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use vltava_host::fs::{self, File};
+use vltava_protocol::batch::batches;
 use vltava_types::Offset;
 
 use super::reader::{LogReader, ReadLimits, Readable};
@@ -23,6 +24,9 @@ use crate::segment::scan::{Scan, ScannedBatch};
 /// A read that continues in the segment's unwritten tail stops before it if it has this much to send from the file.
 /// Otherwise all of it is copied.
 const MIN_PARTIAL_REGION_BYTES: usize = 128 << 10;
+
+/// A longer run of unverified batches takes too long to verify on a thread that serves other requests.
+const MAX_WARM_UNVERIFIED_BYTES: usize = 256 << 10;
 
 /// Whole batches in a segment's file. The region holds the file open, so deleting the segment does not affect it. A
 /// truncation invalidates it.
@@ -92,7 +96,7 @@ pub enum WarmRead {
     Bytes(Bytes),
     /// The location of the batches in their file. Never empty.
     Region(FileRegion),
-    /// The read would wait for the disk. Call [`LogReader::read`] on a thread that may block.
+    /// The read would wait for the disk, or verify a long region. Call [`LogReader::read`] on a thread that may block.
     Cold,
 }
 
@@ -115,6 +119,38 @@ impl LogReader {
         self.unless_truncated(found)
     }
 
+    /// Like [`LogReader::read`]. Also returns the batches' region if they may be sent from their file.
+    pub fn read_with_region(
+        &self,
+        offset: Offset,
+        limits: ReadLimits,
+    ) -> Result<(Bytes, Option<FileRegion>), StorageError> {
+        self.check_range(offset)?;
+        let read = || {
+            let Some(readable) = self.find_readable(offset, limits)? else { return Ok((Bytes::new(), None)) };
+            let (segment, records) = (self.segment(readable.index), self.read_found(&readable)?);
+            let range = readable.first.position..readable.first.position + records.len() as u64;
+            let is_written = segment.file().tail().unwritten().is_none_or(|unwritten| range.end <= unwritten.start);
+            let is_sendable = is_written && segment.checked().is_sendable(&range);
+            let last = batches(&records).map_while(Result::ok).last().filter(|_| is_sendable);
+            // Without a free descriptor, the copy is still good.
+            let region = last.and_then(|last| self.region(&readable, records.len(), last.header.next_offset()).ok());
+            Ok((records, region))
+        };
+        self.unless_truncated(read())
+    }
+
+    fn region(&self, readable: &Readable, length: usize, next_offset: Offset) -> Result<FileRegion, StorageError> {
+        Ok(FileRegion {
+            file: self.segment(readable.index).file().descriptor()?,
+            position: readable.first.position,
+            length,
+            next_offset,
+            truncations: Arc::clone(self.truncations()),
+            truncations_seen: self.truncations_seen(),
+        })
+    }
+
     fn read_warm_in_range(
         &self,
         offset: Offset,
@@ -127,15 +163,13 @@ impl LogReader {
         let segment = self.segment(index);
         let written_end = segment.file().tail().unwritten().map_or(u64::MAX, |unwritten| unwritten.start);
         let written_length = written_end.saturating_sub(first.position).min(max_length as u64) as usize;
+        if written_length.min(max_copied_bytes) > MAX_WARM_UNVERIFIED_BYTES.max(min_region_bytes)
+            && !segment.checked().covers(&(first.position..first.end()))
+        {
+            return Ok(WarmRead::Cold);
+        }
         if written_length > 0 {
-            let region = FileRegion {
-                file: segment.file().descriptor()?,
-                position: first.position,
-                length: written_length,
-                next_offset: end_offset,
-                truncations: Arc::clone(self.truncations()),
-                truncations_seen: self.truncations_seen(),
-            };
+            let region = self.region(&readable, written_length, end_offset)?;
             if !region.is_in_memory() {
                 return Ok(WarmRead::Cold);
             }

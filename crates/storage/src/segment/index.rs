@@ -17,6 +17,9 @@ use crate::StorageError;
 use crate::error::AtPath;
 use crate::file::lazy_file::{FileReader, LazyFile};
 
+/// A search reads the remaining entries together once they fit in this many bytes.
+const PAGE_BYTES: usize = 4 << 10;
+
 /// When appended bytes go to their file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WriteMode {
@@ -319,8 +322,12 @@ impl<const WIDTH: usize> IndexFile<WIDTH> {
         let mut high = self.len();
         // Most lookups are near the end of the log, so try the last entry first.
         let mut probe = high.saturating_sub(1);
+        let (mut page, mut page_start) = ([0; PAGE_BYTES], None);
         while low < high {
-            let bytes = Self::read_from(&mut file, probe)?;
+            let bytes = match page_start {
+                Some(start) => page.as_chunks().0[(probe - start) as usize],
+                None => Self::read_from(&mut file, probe)?,
+            };
             if predicate(bytes) {
                 found = Some((probe, bytes));
                 low = probe + 1;
@@ -328,6 +335,11 @@ impl<const WIDTH: usize> IndexFile<WIDTH> {
                 high = probe;
             }
             probe = low + (high - low) / 2;
+            let length = (high - low) as usize * WIDTH;
+            if page_start.is_none() && (1..=PAGE_BYTES).contains(&length) {
+                file.read_exact_at(&mut page[..length], low * WIDTH as u64)?;
+                page_start = Some(low);
+            }
         }
         Ok(found)
     }
@@ -358,7 +370,7 @@ fn relative(offset: i64, base_offset: i64) -> i32 {
 
 #[cfg(test)]
 mod tests {
-    use super::{OffsetEntry, OffsetIndex, TimeEntry, TimeIndex};
+    use super::{OffsetEntry, OffsetIndex, TimeEntry, TimeIndex, WriteMode};
 
     #[test]
     fn offset_index_finds_the_floor_and_uses_kafkas_format() {
@@ -386,6 +398,20 @@ mod tests {
         assert_eq!(index.floor(1000).expect("readable"), Some(entry(120, 8192)));
         let bytes = vltava_host::fs::read(path).expect("the file");
         assert_eq!(bytes, [0, 0, 0, 10, 0, 0, 16, 0, 0, 0, 0, 20, 0, 0, 32, 0]);
+    }
+
+    #[test]
+    fn search_finds_every_entry_across_pages_and_the_unwritten_tail() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let index = OffsetIndex::open(directory.path().join("00000000000000000000.index"), 0).expect("created");
+        let entries = (1..2000).map(|position| OffsetEntry { offset: 2 * i64::from(position), position });
+        for entry in entries.clone() {
+            let mode = if entry.position < 1900 { WriteMode::Now } else { WriteMode::Buffered };
+            index.append_in(mode, entry).expect("appended");
+        }
+        for entry in entries {
+            assert_eq!(index.floor(entry.offset + 1).expect("readable"), Some(entry));
+        }
     }
 
     #[test]
