@@ -36,7 +36,6 @@ pub use vltava_replica::{cluster_clock, controller, disk, partition, replica_man
 
 use std::sync::{Arc, OnceLock};
 
-use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Duration, Instant};
 use vltava_acl::Authorizer;
@@ -94,7 +93,7 @@ pub struct Broker {
     /// Whether administrative changes go to the audit log.
     is_audited: bool,
     recently_fenced: RecentlyFenced,
-    fetch_sessions: Mutex<FetchSessions>,
+    fetch_sessions: FetchSessions,
     short_waits: ShortWaits,
     producer_ids: ProducerIds,
     schemas: schemas::Schemas,
@@ -161,7 +160,7 @@ impl Broker {
             handshake_pacer: OnceLock::new(),
             logins: metrics::Logins::default(),
             counters: metrics::Counters::new(&config),
-            fetch_sessions: Mutex::new(FetchSessions::new(config.replication.fetch_session_slots)),
+            fetch_sessions: FetchSessions::new(config.replication.fetch_session_slots),
             short_waits: ShortWaits::start(config.node_id, replicas.assigned_images()),
             config,
             controller,

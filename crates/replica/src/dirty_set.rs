@@ -1,4 +1,5 @@
-//! Tracks which subscriptions of a replica stream have changed. Many partitions mark ids, and one task takes them.
+//! Tracks which subscriptions of a replica stream, or partitions of a fetch, have changed. Many partitions mark ids, and
+//! one task takes them.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -8,29 +9,33 @@ use tokio::sync::Notify;
 
 /// Dirty subscription ids, with a notifier. The number of subscriptions bounds its size, however often they are marked.
 /// Two buffers take turns, so that a steady load allocates nothing.
-#[derive(Default)]
-pub struct DirtySet {
-    buffers: Mutex<Buffers>,
+pub struct DirtySet<T = u32> {
+    buffers: Mutex<Buffers<T>>,
     notify: Notify,
 }
 
-#[derive(Default)]
-struct Buffers {
+struct Buffers<T> {
     /// May have duplicates, which are removed before it grows.
-    marked: Vec<u32>,
+    marked: Vec<T>,
     /// Empty.
-    spare: Vec<u32>,
+    spare: Vec<T>,
 }
 
 /// The ids that were taken from a [`DirtySet`], each once, in ascending order.
-pub struct DirtyIds {
-    set: Arc<DirtySet>,
-    descending: Vec<u32>,
+pub struct DirtyIds<T = u32> {
+    set: Arc<DirtySet<T>>,
+    descending: Vec<T>,
 }
 
-impl DirtySet {
+impl<T> Default for DirtySet<T> {
+    fn default() -> Self {
+        Self { buffers: Mutex::new(Buffers { marked: Vec::new(), spare: Vec::new() }), notify: Notify::new() }
+    }
+}
+
+impl<T: Copy + Ord> DirtySet<T> {
     /// Marks an id and wakes the waiting task. It blocks only briefly, so it may be called under other locks.
-    pub fn mark(&self, id: u32) {
+    pub fn mark(&self, id: T) {
         let is_first = {
             let marked = &mut self.buffers.lock().marked;
             if marked.len() == marked.capacity() {
@@ -48,13 +53,18 @@ impl DirtySet {
 
     /// Takes the ids that were marked since the last call. Call it after each [`DirtySet::wait`]: only the first mark
     /// after it wakes the task.
-    pub fn take(self: &Arc<Self>) -> DirtyIds {
+    pub fn take(self: &Arc<Self>) -> DirtyIds<T> {
         let mut descending = {
             let Buffers { marked, spare } = &mut *self.buffers.lock();
             std::mem::replace(marked, std::mem::take(spare))
         };
         sort_distinct(&mut descending);
         DirtyIds { set: Arc::clone(self), descending }
+    }
+
+    /// At least the number of marked ids.
+    pub fn marks(&self) -> usize {
+        self.buffers.lock().marked.len()
     }
 
     /// Waits until an id has been marked since the last [`DirtySet::take`]. May wake spuriously.
@@ -68,15 +78,15 @@ impl DirtySet {
     }
 }
 
-impl Iterator for DirtyIds {
-    type Item = u32;
+impl<T> Iterator for DirtyIds<T> {
+    type Item = T;
 
-    fn next(&mut self) -> Option<u32> {
+    fn next(&mut self) -> Option<T> {
         self.descending.pop()
     }
 }
 
-impl Drop for DirtyIds {
+impl<T> Drop for DirtyIds<T> {
     fn drop(&mut self) {
         self.descending.clear();
         self.set.buffers.lock().spare = std::mem::take(&mut self.descending);
@@ -84,7 +94,7 @@ impl Drop for DirtyIds {
 }
 
 /// Sorts in descending order and removes duplicates.
-fn sort_distinct(ids: &mut Vec<u32>) {
+fn sort_distinct<T: Copy + Ord>(ids: &mut Vec<T>) {
     ids.sort_unstable_by_key(|id| Reverse(*id));
     ids.dedup();
 }

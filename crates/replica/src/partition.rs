@@ -4,7 +4,7 @@
 //! [`vltava_replication`] makes the replication decisions, and this module executes them.
 //!
 //! - `role` applies leader changes, and `leader` and `follower` hold the two write paths.
-//! - `read` serves fetches and offset queries.
+//! - `read` serves fetches and offset queries, and `watcher` tells fetches what has changed.
 //! - `backup` takes the snapshots of backup points, and fills a log from one.
 //! - `tiering` joins the local log to the records in the object store.
 //! - `status` decides whether the replica is online and serves clients.
@@ -39,6 +39,7 @@ mod role;
 mod status;
 mod tiering;
 mod transactions;
+mod watcher;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI32, AtomicU64};
@@ -78,6 +79,7 @@ use role::Role;
 use status::{Event, Status};
 pub use tiering::{RemoteRead, RemoteReader, Tier, TierPosition};
 pub use transactions::{OpenTransactions, marker_batch};
+pub use watcher::Watcher;
 
 /// The partition's leader, as far as this replica knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,6 +114,7 @@ pub struct Partition {
     state: PartitionLock<State>,
     /// Notifies all waiting produce requests whenever their outcome may have changed.
     acknowledged: Notify,
+    watchers: watcher::Watchers,
     /// The last leader epoch that the controller has ended by a handover. A slow disk may hold the partition lock.
     handed_over_in: AtomicI32,
     traffic: Traffic,
@@ -273,6 +276,7 @@ impl Partition {
             weak_self: Weak::clone(weak_self),
             state: PartitionLock::new(state),
             acknowledged: Notify::new(),
+            watchers: watcher::Watchers::default(),
             handed_over_in: AtomicI32::new(LeaderEpoch::NONE.value()),
             traffic: Traffic::default(),
         });
@@ -475,6 +479,7 @@ impl Partition {
     }
 
     fn wake_waiters(&self, state: &State) {
+        self.watchers.notify(self.id);
         for waiter in state.waiters.values() {
             waiter.notify_one();
         }
@@ -496,6 +501,9 @@ impl Partition {
         let mut status = self.status.lock();
         let before = *status;
         *status = before.after(event);
+        if before.is_serving() && !status.is_serving() {
+            self.watchers.notify(self.id);
+        }
         *status != before
     }
 }

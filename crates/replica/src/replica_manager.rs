@@ -464,6 +464,12 @@ impl ReplicaManager {
         self.context.extend_lease(end);
     }
 
+    /// Whether the broker is unfenced and its lease is valid. Otherwise time alone can end a replica's service.
+    #[must_use]
+    pub fn has_lease(&self) -> bool {
+        self.context.is_serving()
+    }
+
     /// Whether clients are served at this moment: the broker is neither fenced nor cut off.
     #[must_use]
     pub fn is_serving(&self) -> bool {

@@ -30,6 +30,9 @@ const CREATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// The most topics that one request creates. The client retries for the rest.
 const MAX_CREATED_AT_ONCE: usize = 200;
 
+/// Describing more topics and partitions takes over a millisecond.
+const MAX_ENTRIES_ON_WORKER: usize = 1000;
+
 pub const ACCESS: Access<MetadataRequest> = Access::per_resource(&[
     (Operation::Describe, ResourceType::Topic),
     (Operation::Create, ResourceType::Topic),
@@ -58,6 +61,9 @@ pub async fn handle(context: &AccessContext<'_>, request: MetadataRequest) -> Me
         }
     }
     let image = image_after_failover(context.broker, image, |image, id| wanted.has_leader(image, id)).await;
+    if wanted.is_large(&image) {
+        context.budget.leave_worker().await;
+    }
 
     let (broker, listener) = (&**context.broker, context.connection.listener.as_str());
     let hidden = presumed_fenced(broker, &image).filter(|_| !broker.replicas.may_be_last_survivor());
@@ -114,11 +120,22 @@ enum Wanted {
 
 impl Wanted {
     fn has_leader(&self, image: &ClusterImage, leader: BrokerId) -> bool {
-        let leads = |topic: &Arc<TopicImage>| topic.partitions.iter().any(|partition| partition.leader == Some(leader));
+        self.any(image, |topic| topic.partitions.iter().any(|partition| partition.leader == Some(leader)))
+    }
+
+    fn is_large(&self, image: &ClusterImage) -> bool {
+        let mut entries = 0;
+        self.any(image, |topic| {
+            entries += 1 + topic.partitions.len();
+            entries > MAX_ENTRIES_ON_WORKER
+        })
+    }
+
+    fn any(&self, image: &ClusterImage, predicate: impl FnMut(&Arc<TopicImage>) -> bool) -> bool {
         match self {
-            Self::All => image.topics.values().any(leads),
-            Self::Named(names) => names.iter().filter_map(|name| image.topic_by_name(name)).any(leads),
-            Self::Identified(ids) => ids.iter().filter_map(|id| image.topic(*id)).any(leads),
+            Self::All => image.topics.values().any(predicate),
+            Self::Named(names) => names.iter().filter_map(|name| image.topic_by_name(name)).any(predicate),
+            Self::Identified(ids) => ids.iter().filter_map(|id| image.topic(*id)).any(predicate),
         }
     }
 }

@@ -6,16 +6,24 @@
 //! (`max.incremental.fetch.session.cache.slots`) and their total number of partitions. A client that gets no session is
 //! still served, with full responses.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
+use parking_lot::{Mutex, MutexGuard, RwLock};
+use smallvec::SmallVec;
 use vltava_security::Principal;
-use vltava_types::{ErrorCode, Offset, TimestampMs, TopicId};
+use vltava_types::{ErrorCode, MetadataOffset, Offset, TimestampMs, TopicId, TopicPartition};
 
+use crate::partition::{Isolation, Watcher};
+use session::Session;
+
+mod session;
 #[cfg(test)]
 mod tests;
 
-/// A session that has been idle this long may be evicted for a new one.
+/// A session that has been unused this long may be evicted for a new one.
 const EVICTABLE_AFTER_MS: i64 = 120_000;
 
 /// The limit on cached partitions across all sessions. Each takes a few hundred bytes.
@@ -59,15 +67,34 @@ pub struct SessionRequest {
     pub uses_topic_ids: bool,
     pub partitions: Vec<(PartitionKey, Position)>,
     pub forgotten: Vec<PartitionKey>,
+    /// `None` if results may change without notice, so that every partition must be read.
+    pub view: Option<View>,
+}
+
+/// What decides the result of a read, besides the partition's state and the client's position.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct View {
+    /// Stands for the topics, their replicas and the ACLs.
+    pub image: MetadataOffset,
+    /// ACLs may name hosts, and a session may move to another connection.
+    pub address: IpAddr,
+    pub version: i16,
+    pub isolation: Isolation,
+    pub client_rack: Option<Arc<str>>,
 }
 
 /// The partitions to read for a request.
-#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
-    pub principal: Principal,
     pub kind: PlanKind,
-    /// In read order.
+    /// In read order, without the session's idle partitions.
     pub partitions: Vec<(PartitionKey, Position)>,
+    /// Including the idle ones.
+    pub total_partitions: usize,
+    /// Must watch a partition before each read of it.
+    pub watcher: Watcher,
+    principal: Principal,
+    view: Option<View>,
+    session: Option<Arc<Mutex<Session>>>,
 }
 
 /// How the request relates to a session.
@@ -90,6 +117,8 @@ pub struct PartitionUpdate {
     /// The result has an error, a diverging epoch or a preferred read replica.
     pub must_report: bool,
     pub is_error: bool,
+    /// The id of the watched partition, if another read would have nothing to report until it changes.
+    pub idle_as: Option<TopicPartition>,
 }
 
 /// The session id and the partitions of a response.
@@ -100,205 +129,218 @@ pub struct Outcome {
     pub included: Vec<bool>,
 }
 
-/// All sessions of one broker.
+/// All sessions of one broker. Lock order: a session first, then the cache.
 pub struct FetchSessions {
+    /// Written only when a session is created, resized or closed.
+    cache: RwLock<Cache>,
+}
+
+struct Cache {
     max_sessions: usize,
     max_partitions: usize,
-    sessions: BTreeMap<i32, Session>,
-    /// Least recently used first.
-    by_use: BTreeSet<(TimestampMs, i32)>,
-    /// Invariant: equals the sum of all sessions' weights.
+    sessions: BTreeMap<i32, Entry>,
+    /// Invariant: equals the sum of all entries' weights.
     cached_partitions: usize,
 }
 
-struct Session {
+struct Entry {
     owner: Principal,
-    uses_topic_ids: bool,
-    /// The epoch that the next request must carry.
-    epoch: i32,
     created: TimestampMs,
-    used: TimestampMs,
-    /// In read order. A partition that returned records moves to the end, so that it cannot starve the others.
-    partitions: BTreeMap<u64, CachedPartition>,
-    order_of: BTreeMap<PartitionKey, u64>,
-    next_order: u64,
-    /// The sum of its partitions' weights.
+    used_ms: AtomicI64,
     weight: usize,
+    session: Arc<Mutex<Session>>,
 }
-
-struct CachedPartition {
-    key: PartitionKey,
-    position: Position,
-    /// The value last sent, or [`NOT_SENT`] to force the partition into the next response.
-    high_watermark: Offset,
-    log_start_offset: Offset,
-}
-
-const NOT_SENT: Offset = Offset(-1);
 
 impl FetchSessions {
     pub fn new(max_sessions: usize) -> Self {
-        Self {
+        let cache = Cache {
             max_sessions,
             max_partitions: MAX_CACHED_PARTITIONS,
             sessions: BTreeMap::new(),
-            by_use: BTreeSet::new(),
             cached_partitions: 0,
-        }
+        };
+        Self { cache: RwLock::new(cache) }
+    }
+
+    /// About how many partitions the request will read besides those that it names. Does not advance the epoch.
+    pub fn unnamed_partitions(&self, request: &SessionRequest, now: TimestampMs) -> usize {
+        let session = self.find(request, now).filter(|_| request.session_epoch > INITIAL_EPOCH);
+        let due = session.map_or(0, |session| session.lock().due_partitions(request.view.as_ref(), now));
+        due.saturating_sub(request.partitions.len())
     }
 
     /// Applies a request to its session and returns the partitions to read. An error is a top-level error of the
     /// response.
-    pub fn begin(&mut self, request: SessionRequest, now: TimestampMs) -> Result<Plan, ErrorCode> {
-        let SessionRequest { principal, session_id, session_epoch, uses_topic_ids, partitions, forgotten } = request;
-        let own_session = self.sessions.get_mut(&session_id).filter(|session| session.owner == principal);
-        if session_epoch == INITIAL_EPOCH || session_epoch == FINAL_EPOCH {
+    pub fn begin(&self, request: SessionRequest, now: TimestampMs) -> Result<Plan, ErrorCode> {
+        let (session_id, own_session) = (request.session_id, self.find(&request, now));
+        if request.session_epoch == INITIAL_EPOCH || request.session_epoch == FINAL_EPOCH {
             // A full request closes the session that it names.
             if own_session.is_some() {
-                self.remove(session_id);
+                self.cache.write().remove(session_id);
             }
-            let wants_session = session_epoch == INITIAL_EPOCH;
-            let kind = if wants_session { PlanKind::Full { uses_topic_ids } } else { PlanKind::Sessionless };
-            return Ok(Plan { principal, kind, partitions: distinct(partitions) });
+            return Ok(Plan::full(request));
         }
-
-        let session = own_session.ok_or(ErrorCode::FetchSessionIdNotFound)?;
-        if session.epoch != session_epoch {
-            return Err(ErrorCode::InvalidFetchSessionEpoch);
+        let shared = own_session.ok_or(ErrorCode::FetchSessionIdNotFound)?;
+        let mut session = shared.lock();
+        let before = session.weight();
+        session.apply(&request, now)?;
+        if session.weight() == 0 {
+            self.cache.write().remove(session_id);
+            return Ok(Plan::full(request));
         }
-        if session.uses_topic_ids != uses_topic_ids {
-            return Err(ErrorCode::FetchSessionTopicIdError);
-        }
-        let before = session.weight;
-        for (key, position) in &partitions {
-            session.set(key.clone(), *position);
-        }
-        for key in &forgotten {
-            session.forget(key);
-        }
-        session.epoch = next_epoch(session.epoch);
-        let plan = Plan {
-            principal,
-            kind: PlanKind::Incremental { session_id, epoch: session.epoch },
-            partitions: session.partitions.values().map(|p| (p.key.clone(), p.position)).collect(),
-        };
-        self.by_use.remove(&(session.used, session_id));
-        session.used = now;
-        self.by_use.insert((now, session_id));
-        self.cached_partitions = self.cached_partitions - before + session.weight;
-
-        if plan.partitions.is_empty() {
-            self.remove(session_id);
-            return Ok(Plan { kind: PlanKind::Sessionless, partitions: distinct(partitions), ..plan });
-        }
-        if self.cached_partitions > self.max_partitions {
+        if session.weight() != before && !self.cache.write().resize(session_id, session.weight()) {
             // The client retries with a full request, which is served without a session.
-            self.remove(session_id);
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
-        Ok(plan)
+        Ok(Plan {
+            principal: request.principal,
+            view: request.view,
+            kind: PlanKind::Incremental { session_id, epoch: session.epoch() },
+            partitions: session.active_partitions(),
+            total_partitions: session.total_partitions(),
+            watcher: session.watcher().clone(),
+            session: Some(Arc::clone(&shared)),
+        })
     }
 
     /// Updates the session and selects the partitions of the response. `fresh_id` returns random numbers.
     pub fn finish(
-        &mut self,
+        &self,
         plan: &Plan,
         updates: &[PartitionUpdate],
         now: TimestampMs,
         fresh_id: impl FnMut() -> u64,
     ) -> Result<Outcome, ErrorCode> {
         assert_eq!(plan.partitions.len(), updates.len(), "every partition of a plan is read");
-        match plan.kind {
-            PlanKind::Sessionless => Ok(Outcome { session_id: NO_SESSION, included: vec![true; updates.len()] }),
+        let session_id = match plan.kind {
+            PlanKind::Sessionless => NO_SESSION,
             PlanKind::Full { uses_topic_ids } => {
-                let session_id = self.create(plan, uses_topic_ids, updates, now, fresh_id).unwrap_or(NO_SESSION);
-                Ok(Outcome { session_id, included: vec![true; updates.len()] })
+                self.create(plan, uses_topic_ids, updates, now, fresh_id).unwrap_or(NO_SESSION)
             }
-            PlanKind::Incremental { session_id, epoch } => {
-                let session = self.sessions.get_mut(&session_id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
-                if session.epoch != epoch {
-                    // A later request has advanced the session's epoch.
-                    return Err(ErrorCode::InvalidFetchSessionEpoch);
-                }
-                Ok(Outcome { session_id, included: session.record_updates(plan, updates) })
-            }
+            PlanKind::Incremental { session_id, .. } => session_id,
+        };
+        let included = match plan.lock_session()? {
+            Some(mut session) => session.record_updates(plan, updates),
+            None => vec![true; updates.len()],
+        };
+        Ok(Outcome { session_id, included })
+    }
+
+    /// The session that the request names, which counts as used.
+    fn find(&self, request: &SessionRequest, now: TimestampMs) -> Option<Arc<Mutex<Session>>> {
+        if request.session_id == NO_SESSION {
+            return None;
         }
+        let cache = self.cache.read();
+        let entry = cache.sessions.get(&request.session_id).filter(|entry| entry.owner == request.principal)?;
+        entry.used_ms.store(now.value(), Relaxed);
+        Some(Arc::clone(&entry.session))
     }
 
     fn create(
-        &mut self,
+        &self,
         plan: &Plan,
         uses_topic_ids: bool,
         updates: &[PartitionUpdate],
         now: TimestampMs,
         mut fresh_id: impl FnMut() -> u64,
     ) -> Option<i32> {
-        let size = plan.partitions.iter().map(|(key, _)| key.weight()).sum();
-        if size == 0 || !self.evict_for(size, now) {
+        let weight = plan.partitions.iter().map(|(key, _)| key.weight()).sum();
+        // Clients that get no session ask again with every request, so they must not need the write lock.
+        if weight == 0 || !self.cache.read().may_admit(weight, now) {
             return None;
         }
-        let mut session = Session {
-            owner: plan.principal.clone(),
-            uses_topic_ids,
-            epoch: next_epoch(INITIAL_EPOCH),
-            created: now,
-            used: now,
-            partitions: BTreeMap::new(),
-            order_of: BTreeMap::new(),
-            next_order: 0,
-            weight: 0,
-        };
-        for (key, position) in &plan.partitions {
-            session.set(key.clone(), *position);
-        }
-        for ((key, _), update) in plan.partitions.iter().zip(updates) {
-            session.record_update(key, update);
+        let session = Arc::new(Mutex::new(Session::new(plan, uses_topic_ids, updates, now)));
+        // Dropped after the lock is released.
+        let mut evicted = Vec::new();
+        let mut cache = self.cache.write();
+        while !cache.fits(weight) {
+            let victim = cache.victim_for(weight, now)?;
+            evicted.push(cache.remove(victim));
         }
         let session_id = loop {
             // Positive, and hard to guess.
             let id = i32::try_from(fresh_id() >> 33).expect("31 bits are left");
-            if id != NO_SESSION && !self.sessions.contains_key(&id) {
+            if id != NO_SESSION && !cache.sessions.contains_key(&id) {
                 break id;
             }
         };
-        self.cached_partitions += session.weight;
-        self.by_use.insert((now, session_id));
-        self.sessions.insert(session_id, session);
+        let entry = Entry { owner: plan.principal.clone(), created: now, used_ms: now.value().into(), weight, session };
+        cache.cached_partitions += weight;
+        cache.sessions.insert(session_id, entry);
         Some(session_id)
     }
+}
 
-    /// Frees space for a session of `size` partitions, by evicting idle sessions or old, smaller ones. Returns whether
-    /// the session fits.
-    fn evict_for(&mut self, size: usize, now: TimestampMs) -> bool {
-        if self.max_sessions == 0 || size > self.max_partitions {
-            return false;
-        }
-        while self.sessions.len() >= self.max_sessions || self.cached_partitions + size > self.max_partitions {
-            let Some(&(used, stalest)) = self.by_use.first() else { return false };
-            let is_stale = now.value() - used.value() > EVICTABLE_AFTER_MS;
-            let victim = if is_stale { Some(stalest) } else { self.smaller_and_old(size, now) };
-            match victim {
-                Some(victim) => self.remove(victim),
-                None => return false,
+impl Plan {
+    /// Takes the partitions that have changed since the request began, or since the last call. Passes those of the plan
+    /// to `on_changed`; the caller must read them again. Appends those that were idle to the plan.
+    ///
+    /// Fails if a later request has taken over the session.
+    pub fn take_changes(&mut self, mut on_changed: impl FnMut(TopicPartition)) -> Result<(), ErrorCode> {
+        // The wake-up may have been meant for the later request.
+        let mut session = self.lock_session().inspect_err(|_| self.watcher.wake())?;
+        let mut activated = SmallVec::<[_; 8]>::new();
+        for id in self.watcher.take_changed() {
+            match session.as_mut().and_then(|session| session.activate(id)) {
+                Some(partition) => activated.push(partition),
+                None => on_changed(id),
             }
         }
+        drop(session);
+        self.partitions.extend(activated);
+        Ok(())
+    }
+
+    fn full(request: SessionRequest) -> Self {
+        let SessionRequest { principal, view, session_epoch, uses_topic_ids, partitions, .. } = request;
+        let kind =
+            if session_epoch == INITIAL_EPOCH { PlanKind::Full { uses_topic_ids } } else { PlanKind::Sessionless };
+        let (partitions, watcher) = (distinct(partitions), Watcher::default());
+        Self { principal, view, kind, total_partitions: partitions.len(), partitions, watcher, session: None }
+    }
+
+    /// `None` for a full request. Fails if a later request has advanced the session's epoch.
+    fn lock_session(&self) -> Result<Option<MutexGuard<'_, Session>>, ErrorCode> {
+        match (self.kind, self.session.as_deref().map(Mutex::lock)) {
+            (PlanKind::Incremental { epoch, .. }, Some(session)) if session.epoch() != epoch => {
+                Err(ErrorCode::InvalidFetchSessionEpoch)
+            }
+            (_, session) => Ok(session),
+        }
+    }
+}
+
+impl Cache {
+    fn fits(&self, weight: usize) -> bool {
+        self.sessions.len() < self.max_sessions && self.cached_partitions + weight <= self.max_partitions
+    }
+
+    fn may_admit(&self, weight: usize, now: TimestampMs) -> bool {
+        self.fits(weight) || weight <= self.max_partitions && self.victim_for(weight, now).is_some()
+    }
+
+    /// The session to evict for a new one: the stalest of the unused ones, or else the smallest of the old, smaller ones.
+    fn victim_for(&self, weight: usize, now: TimestampMs) -> Option<i32> {
+        let is_old = |time_ms: i64| now.value() - time_ms > EVICTABLE_AFTER_MS;
+        let (used_ms, stalest) = self.sessions.iter().map(|(id, entry)| (entry.used_ms.load(Relaxed), *id)).min()?;
+        if is_old(used_ms) {
+            return Some(stalest);
+        }
+        let smaller = self.sessions.iter().filter(|(_, entry)| is_old(entry.created.value()) && entry.weight < weight);
+        smaller.min_by_key(|(_, entry)| entry.weight).map(|(id, _)| *id)
+    }
+
+    /// Returns whether the session is still cached. It is closed if it no longer fits.
+    fn resize(&mut self, session_id: i32, weight: usize) -> bool {
+        let Some(entry) = self.remove(session_id).filter(|_| self.fits(weight)) else { return false };
+        self.cached_partitions += weight;
+        self.sessions.insert(session_id, Entry { weight, ..entry });
         true
     }
 
-    /// The smallest session that is older than [`EVICTABLE_AFTER_MS`] and smaller than `size`.
-    fn smaller_and_old(&self, size: usize, now: TimestampMs) -> Option<i32> {
-        let evictable = self
-            .sessions
-            .iter()
-            .filter(|(_, session)| now.value() - session.created.value() > EVICTABLE_AFTER_MS && session.weight < size);
-        evictable.min_by_key(|(_, session)| session.weight).map(|(id, _)| *id)
-    }
-
-    fn remove(&mut self, session_id: i32) {
-        if let Some(session) = self.sessions.remove(&session_id) {
-            self.by_use.remove(&(session.used, session_id));
-            self.cached_partitions -= session.weight;
-        }
+    fn remove(&mut self, session_id: i32) -> Option<Entry> {
+        self.sessions.remove(&session_id).inspect(|entry| self.cached_partitions -= entry.weight)
     }
 }
 
@@ -312,68 +354,6 @@ impl PartitionKey {
     }
 }
 
-impl Session {
-    fn set(&mut self, key: PartitionKey, position: Position) {
-        if let Some(order) = self.order_of.get(&key) {
-            self.partitions.get_mut(order).expect("both maps have the same partitions").position = position;
-            return;
-        }
-        self.weight += key.weight();
-        self.order_of.insert(key.clone(), self.next_order);
-        let partition = CachedPartition { key, position, high_watermark: NOT_SENT, log_start_offset: NOT_SENT };
-        self.partitions.insert(self.next_order, partition);
-        self.next_order += 1;
-    }
-
-    fn forget(&mut self, key: &PartitionKey) {
-        if let Some(order) = self.order_of.remove(key) {
-            self.weight -= key.weight();
-            self.partitions.remove(&order);
-        }
-    }
-
-    /// Records `updates` as sent. Returns whether the response must include each partition of `plan`.
-    fn record_updates(&mut self, plan: &Plan, updates: &[PartitionUpdate]) -> Vec<bool> {
-        let planned = || plan.partitions.iter().map(|(key, _)| key).zip(updates);
-        // The plan has the session's order, so the unchanged partitions need no lookup.
-        let mut cached = self.partitions.values();
-        let mut included: Vec<bool> = planned()
-            .map(|(key, update)| cached.next().is_none_or(|cached| cached.key != *key || cached.is_changed_by(update)))
-            .collect();
-        for ((key, update), included) in planned().zip(&mut included) {
-            *included = *included && self.record_update(key, update);
-        }
-        included
-    }
-
-    /// Records `update` as sent. Returns whether the response must include the partition.
-    fn record_update(&mut self, key: &PartitionKey, update: &PartitionUpdate) -> bool {
-        let Some(order) = self.order_of.get_mut(key) else { return false };
-        let partition = self.partitions.get_mut(order).expect("both maps have the same partitions");
-        let has_changed = partition.is_changed_by(update);
-        // After an error the next response must include the partition, even if its offsets have not changed.
-        partition.high_watermark = if update.is_error { NOT_SENT } else { update.high_watermark };
-        partition.log_start_offset = update.log_start_offset;
-        if update.has_records {
-            let partition = self.partitions.remove(order).expect("it was found above");
-            *order = self.next_order;
-            self.partitions.insert(self.next_order, partition);
-            self.next_order += 1;
-        }
-        has_changed
-    }
-}
-
-impl CachedPartition {
-    fn is_changed_by(&self, update: &PartitionUpdate) -> bool {
-        update.has_records
-            || update.must_report
-            || update.is_error
-            || self.high_watermark != update.high_watermark
-            || self.log_start_offset != update.log_start_offset
-    }
-}
-
 /// Removes duplicate partitions. The last position given for a partition wins.
 fn distinct(partitions: Vec<(PartitionKey, Position)>) -> Vec<(PartitionKey, Position)> {
     let mut last = BTreeMap::new();
@@ -382,9 +362,4 @@ fn distinct(partitions: Vec<(PartitionKey, Position)>) -> Vec<(PartitionKey, Pos
         return partitions;
     }
     partitions.iter().filter_map(|(key, _)| Some((key.clone(), last.remove(key)?))).collect()
-}
-
-/// Epochs of incremental requests wrap around to 1, because 0 and -1 are reserved.
-fn next_epoch(epoch: i32) -> i32 {
-    epoch.checked_add(1).unwrap_or(1)
 }

@@ -1,6 +1,7 @@
 //! Client requests to one broker, over real sockets.
 
 mod data_path;
+mod fetch_costs;
 mod rust_client;
 mod share_consumer;
 mod transactions;

@@ -356,7 +356,6 @@ impl Partition {
             FollowerAction::Append => Ok(()),
             FollowerAction::AdvanceHighWatermark(high_watermark) => {
                 log.producers_mut().on_high_watermark(high_watermark);
-                self.wake_waiters(state);
                 Ok(())
             }
             FollowerAction::AdvanceLogStart(log_start_offset) => {
@@ -368,6 +367,9 @@ impl Partition {
             state.resets += 1;
         }
         state.acknowledged_alone_below = state.acknowledged_alone_below.min(state.role.offsets().log_end_offset);
+        if !matches!(action, FollowerAction::Append) {
+            self.wake_waiters(state);
+        }
         outcome.inspect_err(|error| self.on_write_failed(error))?;
         // A truncation or reset also lowers the checkpointed log start offset.
         let log_start_offset = state.log.as_ref().ok_or(ReplicaOffline)?.log_start_offset();

@@ -22,6 +22,9 @@ use super::{CorruptionResponse, Partition, Role, State, Tier};
 /// Shorter runs of records are copied into the response: a system call of their own would cost more.
 const MIN_REGION_BYTES: usize = 16 << 10;
 
+/// A cold read has a copy already, and its region would hold another file open.
+const MIN_COLD_REGION_BYTES: usize = 128 << 10;
+
 /// Up to this many bytes are copied from the recent batches, which is cheaper than finding them in the file. So are
 /// more, if the file does not have them yet.
 const MAX_RECENT_BYTES: usize = 256 << 10;
@@ -77,7 +80,7 @@ pub struct ReadResult {
     /// Whole batches; the first may begin below the requested offset. Empty if there is nothing to read, or if the
     /// reader's log diverges.
     pub records: Bytes,
-    /// Whole batches as a file region, in which case `records` is empty. Only warm reads return one.
+    /// Whole batches as a file region, in which case `records` is empty.
     pub region: Option<FileRegion>,
     pub high_watermark: Offset,
     pub last_stable_offset: Offset,
@@ -133,6 +136,15 @@ impl Partition {
 
     /// Reads for a client into memory. May wait for the disk.
     pub fn fetch(&self, request: &ReadRequest) -> Result<FetchResult, ErrorCode> {
+        self.fetch_blocking(request, usize::MAX)
+    }
+
+    /// Like [`Partition::fetch`], but a long run of records is returned as a file region once it is verified.
+    pub fn fetch_cold(&self, request: &ReadRequest) -> Result<FetchResult, ErrorCode> {
+        self.fetch_blocking(request, MIN_COLD_REGION_BYTES)
+    }
+
+    fn fetch_blocking(&self, request: &ReadRequest, min_region_bytes: usize) -> Result<FetchResult, ErrorCode> {
         loop {
             let (read, Readable { offset, reader, limits, .. }) = match self.prepare_read(request)? {
                 (read, Source::None) => return Ok(FetchResult { read, aborted: vec![], is_pending: false }),
@@ -140,8 +152,13 @@ impl Partition {
                 (read, Source::Local(readable)) => (read, readable),
             };
             let limits = ReadLimits { max_bytes: limits.max_bytes.min(request.max_copied_bytes), ..limits };
-            let records = read_past_empty_batches(&reader, offset, limits);
-            match records.and_then(|records| self.finish_read(request, &reader, ReadResult { records, ..read })) {
+            let read = reader.read_with_region(offset, limits).and_then(|(records, region)| {
+                Ok(match region.filter(|region| region.len() >= min_region_bytes) {
+                    None => ReadResult { records: read_past_empty_batches(&reader, records, limits)?, ..read },
+                    region => ReadResult { region, ..read },
+                })
+            });
+            match read.and_then(|read| self.finish_read(request, &reader, read)) {
                 Err(StorageError::Truncated) => {}
                 fetched => return fetched.map_err(|error| self.on_read_error(&error)),
             }
@@ -553,8 +570,8 @@ impl Partition {
 /// Compaction leaves batches without records, which replicas need. Some consumers stall on a response that has nothing
 /// else, or misread two in a row (kafka-go does both). So a response has at most one, at its end, and has it alone only
 /// if no later record can be read.
-fn read_past_empty_batches(reader: &LogReader, offset: Offset, limits: ReadLimits) -> Result<Bytes, StorageError> {
-    let mut records = without_empty_batches(reader.read(offset, limits)?);
+fn read_past_empty_batches(reader: &LogReader, first: Bytes, limits: ReadLimits) -> Result<Bytes, StorageError> {
+    let mut records = without_empty_batches(first);
     while let Some(next_offset) = end_of_empty_batch(&records) {
         match reader.read(next_offset, limits) {
             Ok(next) if !next.is_empty() => records = without_empty_batches(next),

@@ -28,7 +28,7 @@ use vltava_replication::{FetchPosition, FollowerSubscription};
 
 use crate::coordinator_log::CoordinatorLog;
 use crate::dirty_set::DirtySet;
-use crate::partition::{Acks, AppendError, Isolation, ReadRequest, ReadSource};
+use crate::partition::{Acks, AppendError, Isolation, ReadRequest, ReadSource, Watcher};
 use cluster::{Cluster, append, batch, checkpointed_log_starts, partition_of, produce, read_all, until};
 
 const MIN_ISR_2: (&str, &str) = ("min.insync.replicas", "2");
@@ -665,6 +665,21 @@ async fn a_follower_answers_a_retriable_error_for_offsets_above_its_log_end() {
     assert_eq!(read(&leader, 3, true), Err(ErrorCode::OffsetOutOfRange));
     assert_eq!(read(&follower, 0, true), Err(ErrorCode::OffsetOutOfRange));
     assert_eq!(read(&follower, 1, false), Err(ErrorCode::NotLeaderOrFollower));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watcher_learns_of_a_followers_offsets_as_soon_as_they_are_visible() {
+    let cluster = Cluster::start(2, &[]).await;
+    let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &[]));
+    let (leader, follower, watcher) = (cluster.leader(id).await, cluster.replica(2, id).await, Watcher::default());
+    watcher.watch(&follower);
+    produce(&leader, &["a"]).await.expect("both are in sync");
+    until("the high watermark moves", || follower.high_watermark() == Offset(1)).await;
+    assert!(watcher.take_changed().eq([id]));
+    watcher.watch(&follower);
+    assert_eq!(leader.delete_records_before(None), Ok(Offset(1)));
+    until("the log start moves", || follower.log_start_offset() == Offset(1)).await;
+    assert!(watcher.take_changed().eq([id]));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,21 +2,22 @@
 
 use expect_test::{Expect, expect};
 use vltava_security::Principal;
-use vltava_types::{Offset, TimestampMs};
+use vltava_types::{MetadataOffset, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition};
 
-use super::{FetchSessions, PartitionKey, PartitionUpdate, Plan, Position, SessionRequest, TopicKey};
+use super::{FetchSessions, PartitionKey, PartitionUpdate, Plan, Position, SessionRequest, TopicKey, View};
+use crate::partition::Isolation;
 
 /// Runs a script against a cache of at most `max_sessions` sessions and `max_partitions` partitions.
 ///
 /// - `fetch <session> <epoch> [partition@offset ..] [-partition ..]` starts a request. `ids` makes it use topic ids.
-/// - `answer [partition:update ..]` finishes the last request. An update is `r` (records), `h<offset>` (high watermark)
-///   or `e` (error).
+/// - `answer [partition:update ..]` finishes the last request. An update is `r` (records), `h<offset>` (high watermark),
+///   `i` (idle) or `e` (error).
 /// - `at <ms>` sets the time.
 ///
 /// A partition is written as its topic's name, and has index 0. Session ids count up from 1.
 fn check(max_sessions: usize, max_partitions: usize, script: &str, expected: Expect) {
-    let mut sessions = FetchSessions::new(max_sessions);
-    sessions.max_partitions = max_partitions;
+    let sessions = FetchSessions::new(max_sessions);
+    sessions.cache.write().max_partitions = max_partitions;
     let mut now = TimestampMs(0);
     let mut next_id = 0u64;
     let mut plan = None;
@@ -57,8 +58,11 @@ fn check(max_sessions: usize, max_partitions: usize, script: &str, expected: Exp
         };
         story += format!("{line} -> {result}").trim_end();
         story.push('\n');
-        assert_eq!(sessions.cached_partitions, sessions.sessions.values().map(|s| s.partitions.len()).sum::<usize>());
-        assert_eq!(sessions.by_use.len(), sessions.sessions.len());
+        let sessions = sessions.cache.read();
+        assert_eq!(
+            sessions.cached_partitions,
+            sessions.sessions.values().map(|s| s.session.lock().total_partitions()).sum::<usize>()
+        );
         assert!(sessions.sessions.len() <= max_sessions);
         assert!(sessions.cached_partitions <= max_partitions);
     }
@@ -71,9 +75,19 @@ fn request(text: &str) -> SessionRequest {
     let session_epoch = words.next().expect("an epoch").parse().expect("a number");
     let uses_topic_ids = words.next_if_eq(&"ids").is_some();
     let principal = Principal::user(words.next_if_eq(&"mallory").unwrap_or("alice"));
+    let isolation = words.next_if_eq(&"committed").map_or(Isolation::ReadUncommitted, |_| Isolation::ReadCommitted);
+    let address = [127, 0, 0, 1].into();
+    let view = Some(View { image: MetadataOffset(0), address, version: 12, isolation, client_rack: None });
     let key = |name: &str| PartitionKey { topic: TopicKey::Name(name.into()), partition: 0 };
-    let mut request =
-        SessionRequest { principal, session_id, session_epoch, uses_topic_ids, partitions: vec![], forgotten: vec![] };
+    let mut request = SessionRequest {
+        principal,
+        session_id,
+        session_epoch,
+        uses_topic_ids,
+        partitions: vec![],
+        forgotten: vec![],
+        view,
+    };
     for word in words {
         match (word.strip_prefix('-'), word.split_once('@')) {
             (Some(forgotten), _) => request.forgotten.push(key(forgotten)),
@@ -96,11 +110,16 @@ fn parse_update(key: &PartitionKey, text: &str) -> PartitionUpdate {
         log_start_offset: Offset(0),
         must_report: false,
         is_error: false,
+        idle_as: None,
     };
     for (_, what) in text.split(' ').filter_map(|word| word.split_once(':')).filter(|(n, _)| *n == name(key)) {
         match what.split_at(1) {
             ("r", _) => update.has_records = true,
             ("e", _) => (update.is_error, update.high_watermark) = (true, Offset(-1)),
+            ("i", _) => {
+                let topic_id = TopicId::from_random([name(key).as_bytes()[0]; 16]);
+                update.idle_as = Some(TopicPartition { topic_id, partition: PartitionIndex(0) });
+            }
             ("h", offset) => update.high_watermark = Offset(offset.parse().expect("an offset")),
             _ => panic!("no such update: {what}"),
         }
@@ -360,8 +379,8 @@ fn partitions_are_bounded_over_all_sessions() {
 
 #[test]
 fn epochs_wrap_to_one() {
-    assert_eq!(super::next_epoch(i32::MAX), 1);
-    assert_eq!(super::next_epoch(0), 1);
+    assert_eq!(super::session::next_epoch(i32::MAX), 1);
+    assert_eq!(super::session::next_epoch(0), 1);
 }
 
 #[test]
@@ -379,5 +398,36 @@ fn a_session_can_be_neither_used_nor_closed_by_another_principal() {
         fetch 1 1 -> Incremental { session_id: 1, epoch: 2 }: a@0
         answer a:r -> session 1 returns a
     "#]],
+    );
+}
+
+#[test]
+fn idle_partitions_are_read_when_named_in_another_view_or_after_a_while() {
+    check(
+        10,
+        10,
+        "
+        fetch 0 0 a@0 b@0 c@0
+        answer a:i b:i c:i
+        fetch 1 1 b@1 -c
+        fetch 1 2
+        answer b:i
+        fetch 1 3 committed
+        answer a:i b:i
+        fetch 1 4 committed
+        at 10000
+        fetch 1 5 committed
+        ",
+        expect![[r#"
+            fetch 0 0 a@0 b@0 c@0 -> Full { uses_topic_ids: false }: a@0 b@0 c@0
+            answer a:i b:i c:i -> session 1 returns a b c
+            fetch 1 1 b@1 -c -> Incremental { session_id: 1, epoch: 2 }: b@1
+            fetch 1 2 -> Incremental { session_id: 1, epoch: 3 }: b@1
+            answer b:i -> session 1 returns
+            fetch 1 3 committed -> Incremental { session_id: 1, epoch: 4 }: a@0 b@1
+            answer a:i b:i -> session 1 returns
+            fetch 1 4 committed -> Incremental { session_id: 1, epoch: 5 }:
+            fetch 1 5 committed -> Incremental { session_id: 1, epoch: 6 }: a@0 b@1
+        "#]],
     );
 }

@@ -22,6 +22,9 @@ use crate::network::buffers::Usage;
 /// The most buffers in one vectored write. A Fetch response has two for each partition with records.
 const MAX_SLICES: usize = 256;
 
+/// A writer yields its thread after this many bytes, because the socket of a fast reader never makes it wait.
+const TURN_BYTES: usize = 512 << 10;
+
 /// How often a blocked write checks whether other requests need the memory of its responses.
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -251,13 +254,19 @@ async fn write_and_flush<W: FileSink>(
     backlog: &Backlog,
     idle: Option<Duration>,
 ) -> bool {
+    let mut turn_bytes = 0;
     while !ready.pieces.is_empty() {
+        if turn_bytes >= TURN_BYTES {
+            turn_bytes = 0;
+            tokio::task::yield_now().await;
+        }
         let write = write_some(stream, ready);
         let written = match idle {
             Some(idle) => tokio::time::timeout(idle, write).await.unwrap_or(Ok(0)),
             None => write.await,
         };
         let Ok(mut written @ 1..) = written else { return false };
+        turn_bytes += written;
         backlog.bytes.fetch_sub(written, Ordering::Relaxed);
         backlog.usage.transferred.fetch_add(written, Ordering::Relaxed);
         while let Some(first) = ready.pieces.front_mut() {

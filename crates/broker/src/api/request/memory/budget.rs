@@ -136,17 +136,21 @@ impl<'a> Budget<'a> {
 
     /// As [`Self::charge`], for a handler that should not restart. It continues off the async workers if necessary.
     pub(in crate::api) async fn charge_and_continue(&self, bytes: usize) -> bool {
-        let must_move = {
-            let mut account = self.account.lock();
-            if !self.take_or_fail(&mut account, bytes) {
-                return false;
-            }
-            account.used > BLOCKING_BYTES && !std::mem::replace(&mut account.is_blocking, true)
-        };
-        if must_move {
-            tokio::task::yield_now().await;
+        if !self.take_or_fail(&mut self.account.lock(), bytes) {
+            return false;
+        }
+        if self.used() > BLOCKING_BYTES {
+            self.leave_worker().await;
         }
         true
+    }
+
+    /// Continues off the async workers, for a handler that is about to compute for milliseconds.
+    pub(in crate::api) async fn leave_worker(&self) {
+        let was_blocking = std::mem::replace(&mut self.account.lock().is_blocking, true);
+        if !was_blocking {
+            tokio::task::yield_now().await;
+        }
     }
 
     /// Charges `copies` times for the heap data of a response part. The entry's estimate already covers the part
