@@ -120,9 +120,10 @@ mod tests {
     #[tokio::test]
     async fn a_refusal_by_name_counts_only_if_the_process_is_gone_from_its_own_address() {
         let alive = net::bind("127.0.0.1", 0).await.unwrap();
-        // A port that is taken, and does not listen.
+        // A port that is taken, and does not listen. macOS would not refuse a connection to one that is only bound.
         let closed = tokio::net::TcpSocket::new_v4().unwrap();
         closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let closed = closed.connect(alive.local_addr().unwrap()).await.unwrap();
         let (alive, closed) = (alive.local_addr().unwrap(), closed.local_addr().unwrap());
         // Only the resolver understands this form of the address.
         let named = endpoint("127.1", closed.port());

@@ -74,10 +74,10 @@ mod tests {
         while let Some(path) = paths.pop() {
             if let Ok(entries) = fs::read_dir(&path) {
                 paths.extend(entries.map(|entry| entry.expect("a source file").path()));
-                continue;
+            } else if path.extension().is_some_and(|extension| extension == "rs") {
+                let takes_lock = fs::read_to_string(&path).expect("a source file").contains("borrow_watched");
+                assert_eq!(takes_lock, path.ends_with("metrics.rs"), "{}", path.display());
             }
-            let takes_lock = fs::read_to_string(&path).expect("a source file").contains("borrow_watched");
-            assert_eq!(takes_lock, path.ends_with("metrics.rs"), "{}", path.display());
         }
     }
 }

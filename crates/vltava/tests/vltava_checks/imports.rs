@@ -41,7 +41,10 @@ fn each_folder_of_storage_uses_only_those_below_it() {
         None => BOTTOM_UP.len(),
     };
     let storage = Crate::read("storage");
-    let edges: BTreeSet<_> = storage.uses().filter_map(|(from, used)| Some((from, storage.definer(used)?))).collect();
+    // A trait is imported without being named again.
+    let imports = storage.0.iter().flat_map(|(path, module)| module.imports.values().map(move |used| (path, used)));
+    let edges: BTreeSet<_> =
+        storage.uses().chain(imports).filter_map(|(from, used)| Some((from, storage.definer(used)?))).collect();
     assert!(edges.iter().any(|(from, to)| layer(to) < layer(from)), "found no import in storage");
     let upward = edges.iter().filter(|(from, to)| layer(from) < layer(to));
     let lines: Vec<_> = upward.map(|(from, to)| format!("{} uses {}", from.join("::"), to.join("::"))).collect();
@@ -86,7 +89,7 @@ impl Crate {
             module.extend((name != "mod" && name != "lib").then(|| name.clone()));
             if path.is_dir() {
                 self.add(&path, &module);
-            } else if !name.ends_with("tests") {
+            } else if workspace::is_source(&path) && !name.ends_with("tests") {
                 let text = std::fs::read_to_string(&path).expect("a source file");
                 self.0.insert(module.clone(), Module::parse(&text, &module));
             }

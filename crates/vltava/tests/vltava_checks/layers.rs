@@ -109,12 +109,10 @@ fn json_is_parsed_through_the_json_crate() {
         if name.contains("tests") || EXEMPT.iter().any(|prefix| name.starts_with(prefix)) {
             continue;
         }
-        if name.ends_with(".rs") {
-            let text = std::fs::read_to_string(&path).expect("a source file");
-            let code = text.split("mod tests {").next().expect("split gives at least one part");
-            for parser in ["from_slice", "from_str", "from_reader", "Deserializer"] {
-                assert!(!code.contains(&format!("serde_json::{parser}")), "{name} must parse with vltava_json");
-            }
+        let text = std::fs::read_to_string(&path).expect("a source file");
+        let code = text.split("mod tests {").next().expect("split gives at least one part");
+        for parser in ["from_slice", "from_str", "from_reader", "Deserializer"] {
+            assert!(!code.contains(&format!("serde_json::{parser}")), "{name} must parse with vltava_json");
         }
     }
 }

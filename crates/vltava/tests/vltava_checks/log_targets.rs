@@ -22,7 +22,7 @@ fn modules_keep_their_released_log_targets() {
         let text = std::fs::read_to_string(&path).expect("a source file");
         if let Some((_, rest)) = text.split_once("const LOG_TARGET: &str = \"") {
             let mut calls = MACROS.iter().flat_map(|name| text.split(name).skip(1));
-            let has_target = |call: &str| call.split(',').take(2).any(|part| part.trim().starts_with("target:"));
+            let has_target = |call: &str| call.split(',').take(2).any(|part| part.trim() == "target: LOG_TARGET");
             assert!(calls.all(has_target), "each log call in {name} needs `target: LOG_TARGET`");
             targets.extend(rest.split('"').next().map(str::to_owned));
         } else {

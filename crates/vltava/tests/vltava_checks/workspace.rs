@@ -18,8 +18,13 @@ pub fn metadata() -> serde_json::Value {
     serde_json::from_slice(&output.stdout).expect("cargo prints JSON")
 }
 
-/// All files below a folder.
+/// The Rust files in a folder and below it.
 pub fn files(path: &Path) -> Vec<PathBuf> {
-    let Ok(entries) = path.read_dir() else { return vec![path.to_owned()] };
+    let Ok(entries) = path.read_dir() else { return Vec::from_iter(is_source(path).then(|| path.to_owned())) };
     entries.flat_map(|entry| files(&entry.expect("an entry").path())).collect()
+}
+
+/// Editors and file managers leave other files, and hidden ones, among the sources.
+pub fn is_source(path: &Path) -> bool {
+    path.file_name().and_then(|name| name.to_str()).is_some_and(|name| name.ends_with(".rs") && !name.starts_with('.'))
 }

@@ -15,7 +15,7 @@ use vltava_replica::memory::MemoryBudget;
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The connection limit that follows from the open-file limit. Logs use up to half of the descriptors
-/// (`vltava_storage::lazy_file`). An eighth is reserved for other nodes, logs being created, and connections that are
+/// (`vltava_storage::file::lazy_file`). An eighth is reserved for other nodes, logs being created, and connections that are
 /// not yet identified as a client's or a node's.
 const fn affordable_connections(max_open_files: usize) -> usize {
     max_open_files / 8 * 3
