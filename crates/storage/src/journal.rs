@@ -238,13 +238,14 @@ impl Journal {
     /// Call it for each main commit, with the number of logs that found no space.
     fn count_fallbacks(&self, logs: usize) {
         self.fallback_count.fetch_add(logs as u64, Ordering::Relaxed);
-        let is_lasting = self.fallbacks.lock().on_commit(logs > 0, Instant::now());
+        let is_buffer_full = MAX_BUFFERED_BYTES < self.buffered_bytes.load(Ordering::Relaxed) + MAX_LOG_BYTES;
+        let is_lasting = self.fallbacks.lock().on_commit(logs > 0 || is_buffer_full, Instant::now());
         if is_lasting {
             tracing::error!(
                 name: "every-5-minutes",
                 log_dir = %self.log_dir.display(),
                 "the journal is full most of the time, so writes are slower; {}",
-                self.space().remedy(self.size_bytes() / 2)
+                self.space().remedy(self.files[0].log_count().max(self.files[1].log_count()))
             );
         }
     }

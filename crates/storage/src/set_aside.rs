@@ -62,10 +62,14 @@ pub fn set_aside_bytes(
     contents: &[u8],
     reason: SetAsideReason,
 ) -> Result<PathBuf, StorageError> {
-    let id = u128::from(crc32c::crc32c(contents)) << 96 | contents.len() as u128;
+    let id = id_of_contents(crc32c::crc32c(contents), contents.len());
     build(directory, file_name, id, reason, |item| {
         fs::write_atomically(&item.join(file_name), contents).at_or_full(item)
     })
+}
+
+pub(crate) fn id_of_contents(crc: u32, length: usize) -> u128 {
+    u128::from(crc) << 96 | length as u128
 }
 
 /// Records the reason of an item that has been renamed durably.

@@ -30,7 +30,7 @@ pub(crate) const LOGS_PER_STEP: usize = if cfg!(vltava_sim) { 2 } else { 8 };
 
 /// A large file is freed in steps of this size: see [`fs::is_unreachable`]. Larger ones stall a disk that discards the
 /// freed blocks.
-const REMOVAL_STEP_BYTES: u64 = 2 << 20;
+pub(crate) const REMOVAL_STEP_BYTES: u64 = 2 << 20;
 
 /// Freeing a byte costs this much less than reading or writing it.
 const REMOVAL_DISCOUNT: u64 = 8;
@@ -99,7 +99,7 @@ impl Pacer {
         large.iter().try_for_each(|entry| self.remove_file(&entry.path()))
     }
 
-    fn removal_step<T>(&self, bytes: u64, work: impl FnOnce() -> T) -> T {
+    pub(crate) fn removal_step<T>(&self, bytes: u64, work: impl FnOnce() -> T) -> T {
         self.step(Job::Deletion, || (work(), bytes / REMOVAL_DISCOUNT))
     }
 

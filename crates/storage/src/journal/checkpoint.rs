@@ -10,8 +10,9 @@ use vltava_host::{fs, task};
 use super::Journal;
 use super::file::JournalFile;
 use super::size::{BYTES_PER_LOG, Space};
+use crate::error::ignore_if_full;
 use crate::file::lazy_file::LazyFile;
-use crate::file::pacer::{LOGS_PER_STEP, SYNC_BYTES};
+use crate::file::pacer::{LOGS_PER_STEP, REMOVAL_STEP_BYTES, SYNC_BYTES};
 use crate::{PacedJob, StorageError};
 
 const LOG_TARGET: &str = "vltava_storage::journal";
@@ -38,8 +39,8 @@ impl Journal {
         }
     }
 
-    /// Creates missing files, and recycles full or oversized ones after syncing their segments. If space or file
-    /// descriptors are lacking ([`StorageError::is_full`]), try again later. Any other error means that the log
+    /// Creates missing files, shrinks oversized ones, and recycles full ones after syncing their segments. If space or
+    /// file descriptors are lacking ([`StorageError::is_full`]), try again later. Any other error means that the log
     /// directory has failed.
     pub async fn maintain(self: &Arc<Self>) -> Result<(), StorageError> {
         let mut outcome = Ok(());
@@ -63,9 +64,9 @@ impl Journal {
     }
 
     async fn maintain_file(self: &Arc<Self>, index: usize) -> Result<(), StorageError> {
-        if self.files[index].is_large() && self.files[1 - index].takes_commits() {
+        if self.files[index].is_large() {
             let journal = Arc::clone(self);
-            task::blocking(move || journal.files[index].seal_if_oversized(journal.space())).await;
+            task::blocking(move || ignore_if_full(journal.shrink_if_oversized(index))).await?;
         }
         let Some(segments) = self.files[index].segments_if_sealed() else { return Ok(()) };
         let mean_bytes = self.files[index].size() / segments.len().max(1) as u64;
@@ -84,6 +85,23 @@ impl Journal {
         synced.into_iter().collect::<Result<(), _>>()?;
         let journal = Arc::clone(self);
         task::blocking(move || journal.recycle(index)).await
+    }
+
+    /// Frees the file's unused space. If its entries take too much, seals it, so that a later call can free the rest.
+    fn shrink_if_oversized(&self, index: usize) -> Result<(), StorageError> {
+        let (file, space) = (&self.files[index], self.space());
+        if !file.is_oversized(space) {
+            return Ok(());
+        }
+        let step = || {
+            let _maintenance = self.maintenance.lock();
+            if self.is_closed.load(Ordering::Acquire) { Ok(false) } else { file.shrink(space) }
+        };
+        while self.pacer.removal_step(REMOVAL_STEP_BYTES, step)? {}
+        if file.is_oversized(space) && self.files[1 - index].takes_commits() {
+            file.seal_unless_empty();
+        }
+        Ok(())
     }
 
     fn sync_segments(&self, index: usize, segments: &[(Arc<str>, Arc<LazyFile>)]) -> Result<(), StorageError> {

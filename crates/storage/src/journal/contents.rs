@@ -55,13 +55,13 @@ impl JournalContents {
         Ok(contents)
     }
 
-    /// The offsets that a replay would restore, for each log whose segments lack any.
-    pub fn missing_from_segments(&self) -> Result<BTreeMap<String, Range<Offset>>, StorageError> {
+    /// The offsets that a replay would restore, for each log whose segments lack any, or `only` for one.
+    pub fn missing_from_segments(&self, only: Option<&str>) -> Result<BTreeMap<String, Range<Offset>>, StorageError> {
         // With the location up to which a replay would have restored the log.
         let mut logs: BTreeMap<String, (Range<Offset>, Location)> = BTreeMap::new();
         for_each_part(&self.files, |log, entries| {
             let directory = self.log_dir.join(log);
-            for run in runs(entries) {
+            for run in runs(entries).filter(|_| only.is_none_or(|only| only == log)) {
                 let (segment, end) = (run[0].segment_base_offset, run[run.len() - 1].end());
                 let restored = logs.get(log).map(|(_, restored)| restored).filter(|restored| restored.0 == segment);
                 let length = restored.map_or(0, |restored| restored.1);

@@ -9,29 +9,30 @@ use tokio::time::Instant;
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 const WINDOW: Duration = Duration::from_secs(60);
 
-/// Half of a window's samples.
-const LASTING_SAMPLES: u32 = 30;
+/// A longer time without a commit shows an idle directory rather than slow syncs.
+const MAX_SAMPLE_GAP: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(super) struct Fallbacks {
-    last_sample: Option<Instant>,
-    /// When the window began, and its samples that found the journal full.
-    window: Option<(Instant, u32)>,
+    /// With whether it found the journal full.
+    last_sample: Option<(Instant, bool)>,
+    /// When the window began, and for how long the journal has been full since.
+    window: Option<(Instant, Duration)>,
 }
 
 impl Fallbacks {
-    /// Returns true once in each window in which the journal is mostly full.
+    /// Returns true whenever the journal has been full for half of a window.
     pub fn on_commit(&mut self, is_full: bool, now: Instant) -> bool {
-        if self.last_sample.is_some_and(|last| now < last + SAMPLE_INTERVAL) {
+        if self.last_sample.is_some_and(|(last, _)| now < last + SAMPLE_INTERVAL) {
             return false;
         }
-        self.last_sample = Some(now);
         self.window.take_if(|(began, _)| *began + WINDOW <= now);
-        is_full && {
-            let (_, samples) = self.window.get_or_insert((now, 0));
-            *samples += 1;
-            *samples == LASTING_SAMPLES
+        if let Some((last, true)) = self.last_sample.replace((now, is_full))
+            && now <= last + MAX_SAMPLE_GAP
+        {
+            self.window.get_or_insert((last, Duration::ZERO)).1 += now - last;
         }
+        self.window.take_if(|(_, full_for)| WINDOW / 2 <= *full_for).is_some()
     }
 }
 
@@ -48,9 +49,10 @@ mod tests {
 
     #[test]
     fn only_a_lasting_fallback_under_load_is_reported() {
-        assert_eq!(reports(10, |_| true), [29, 89, 149]);
+        assert_eq!(reports(10, |_| true), [30, 60, 90, 120, 150]);
+        assert_eq!(reports(5_000, |ms| ms < 50_000), [30], "very slow syncs");
         assert_eq!(reports(10, |ms| ms < 20_000), [0; 0], "one stall");
         assert_eq!(reports(10, |ms| ms % 370 < 50), [0; 0], "a moment at each checkpoint");
-        assert_eq!(reports(5_000, |_| true), [0; 0], "an almost idle broker");
+        assert_eq!(reports(20_000, |_| true), [0; 0], "an almost idle broker");
     }
 }

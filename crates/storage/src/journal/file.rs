@@ -16,8 +16,9 @@ use super::volume::Volume;
 use super::writer::Writer;
 use super::{Commit, JournalAppend, live_files};
 use crate::StorageError;
-use crate::error::{AtPath, ignore_if_full};
+use crate::error::AtPath;
 use crate::file::lazy_file::LazyFile;
+use crate::file::pacer::REMOVAL_STEP_BYTES;
 
 /// The segments of one log that have live entries, by base offset. `None` for one that needs no further sync.
 type Segments = BTreeMap<Offset, Option<Arc<LazyFile>>>;
@@ -80,6 +81,10 @@ impl JournalFile {
         BASE_BYTES < self.size()
     }
 
+    pub fn log_count(&self) -> usize {
+        self.logs.lock().len()
+    }
+
     pub fn holds(&self, log: &str) -> bool {
         self.logs.lock().contains_key(log)
     }
@@ -93,7 +98,7 @@ impl JournalFile {
         let mut open = self.open.lock();
         let Some(open) = open.as_mut().filter(|_| self.takes_commits()) else { return Ok(Commit::NoSpace) };
         let needed_size = open.size_for(appends);
-        let limit = size::limit(self.logs.lock().len(), open.max_size);
+        let limit = size::limit(self.log_count(), open.max_size);
         if limit < needed_size {
             return self.outcome_of(Err(self.full()));
         }
@@ -187,10 +192,23 @@ impl JournalFile {
         has_entries
     }
 
-    /// Seals the file if its recycling would shrink it.
-    pub fn seal_if_oversized(&self, space: Space) {
-        let open = self.open.lock();
-        self.is_sealed.fetch_or(open.as_ref().is_some_and(|open| open.is_oversized(space)), Ordering::AcqRel);
+    pub fn is_oversized(&self, space: Space) -> bool {
+        let unneeded_for = |open: &OpenFile| open.unneeded_since().map(|since| since.elapsed());
+        self.open.lock().as_ref().is_some_and(|open| space.is_oversized(open.writer.size, unneeded_for(open)))
+    }
+
+    /// Frees a part of the space that is beyond both the entries and [`BASE_BYTES`]. Returns whether there was any.
+    pub fn shrink(&self, space: Space) -> Result<bool, StorageError> {
+        let mut open = self.open.lock();
+        let Some(open) = open.as_mut() else { return Ok(false) };
+        let min_size = BASE_BYTES.max(size::grown(open.writer.position + open.reserved_bytes));
+        if open.writer.size <= min_size {
+            return Ok(false);
+        }
+        open.writer.shrink_to(min_size.max(open.writer.size.saturating_sub(REMOVAL_STEP_BYTES)))?;
+        open.max_size = open.writer.size.max(space.max_file_bytes());
+        self.size.store(open.writer.size, Ordering::Relaxed);
+        Ok(true)
     }
 
     /// Seals the file, and returns the segments that have live entries.
@@ -220,7 +238,6 @@ impl JournalFile {
     ) -> Result<(), StorageError> {
         let max_size = space.max_file_bytes();
         let mut open = self.open.lock();
-        let is_oversized = open.as_ref().is_some_and(|open| open.is_oversized(space));
         let last_needed = open.as_ref().and_then(OpenFile::unneeded_since).unwrap_or_else(Instant::now);
         if let Some(open) = open.as_mut().filter(|open| open.is_recorded) {
             open.writer.write_new_header()?;
@@ -236,13 +253,10 @@ impl JournalFile {
                 let _ = fs::remove_file(&self.path);
             })?,
         };
+        let max_size = max_size.max(writer.size);
         let open = open.insert(OpenFile { max_size, last_needed, writer, reserved_bytes: 0, is_recorded: false });
         live_files::record(log_dir, index, open.writer.salt)?;
         open.is_recorded = true;
-        if is_oversized {
-            ignore_if_full(open.writer.shrink())?;
-        }
-        open.max_size = max_size.max(open.writer.size);
         self.size.store(open.writer.size, Ordering::Relaxed);
         self.used_percent.store(0, Ordering::Relaxed);
         self.is_sealed.store(false, Ordering::Release);
@@ -284,10 +298,6 @@ impl OpenFile {
     /// `None` while its entries need its size.
     fn unneeded_since(&self) -> Option<Instant> {
         (!size::is_needed(self.writer.size, self.writer.position + self.reserved_bytes)).then_some(self.last_needed)
-    }
-
-    fn is_oversized(&self, space: Space) -> bool {
-        space.is_oversized(self.writer.size, self.unneeded_since().map(|since| since.elapsed()))
     }
 
     /// The size that the file needs for these appends, if all their logs are new to it.

@@ -99,19 +99,21 @@ pub(super) fn put_append(buffer: &mut Vec<u8>, salt: u64, append: &JournalAppend
     });
 }
 
-/// A whole file with these entries, each with the name of its log.
-pub(super) fn encode(entries: &[(String, Entry)]) -> Vec<u8> {
-    // A fixed salt gives the same file when an interrupted replay is repeated.
-    let salt = next_salt(1);
+/// The salt of a file that is set aside. It is fixed, so that a repeated replay gives the same file.
+pub(super) const SET_ASIDE_SALT: u64 = next_salt(1);
+
+/// A file without entries.
+pub(super) fn empty_file(salt: u64) -> Vec<u8> {
     let mut file = header(salt);
     file.resize(FIRST_ENTRY_POSITION, 0);
-    for (log, entry) in entries {
-        put_entry(&mut file, salt, APPEND, log, |body| {
-            put_location(body, entry.topic_id, entry.segment_base_offset, entry.position, entry.offsets.clone());
-            body.put_slice(&entry.bytes);
-        });
-    }
     file
+}
+
+pub(super) fn put_copy(buffer: &mut Vec<u8>, salt: u64, log: &str, entry: &Entry) {
+    put_entry(buffer, salt, APPEND, log, |body| {
+        put_location(body, entry.topic_id, entry.segment_base_offset, entry.position, entry.offsets.clone());
+        body.put_slice(&entry.bytes);
+    });
 }
 
 fn put_location(body: &mut Vec<u8>, topic_id: TopicId, segment: Offset, position: u64, offsets: Range<Offset>) {

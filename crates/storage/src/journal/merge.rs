@@ -67,7 +67,7 @@ mod tests {
     use vltava_types::{Offset, TopicId};
 
     use super::*;
-    use crate::journal::format::{self, FIRST_ENTRY_POSITION};
+    use crate::journal::format::{self, SET_ASIDE_SALT as SALT};
     use crate::journal::reader::WINDOW_BYTES;
 
     proptest! {
@@ -79,11 +79,11 @@ mod tests {
             early_percent in 0..50,
             commits in prop::collection::vec((0..3_usize, 1..400_usize, 0..100), 0..600),
         ) {
-            let mut files = [format::encode(&[]), format::encode(&[])];
+            let mut files = [SALT; 2].map(format::empty_file);
             let mut expected: [Vec<Entry>; 3] = Default::default();
             for (number, &(log, length, draw)) in commits.iter().enumerate() {
                 if draw == 99 {
-                    files.iter_mut().for_each(|file| format::put_cancel(file, format::next_salt(1), &log.to_string()));
+                    files.iter_mut().for_each(|file| format::put_cancel(file, SALT, &log.to_string()));
                     expected[log].clear();
                 }
                 let entry = Entry {
@@ -95,7 +95,7 @@ mod tests {
                     is_unrecorded: false,
                 };
                 let file = (first + usize::from(number > 400 || draw < early_percent)) % 2;
-                files[file].extend(&format::encode(&[(log.to_string(), entry.clone())])[FIRST_ENTRY_POSITION..]);
+                format::put_copy(&mut files[file], SALT, &log.to_string(), &entry);
                 expected[log].push(entry);
             }
             let root = tempfile::tempdir().unwrap();

@@ -19,9 +19,6 @@ pub(super) const WINDOW_BYTES: u64 = if cfg!(any(vltava_sim, test)) { 2 << 10 } 
 
 const BUFFER_BYTES: usize = if cfg!(any(vltava_sim, test)) { 1 << 10 } else { 1 << 20 };
 
-/// How far the search for the next entry goes. Beyond that, a large file has only entries of earlier salts.
-const MAX_GAP_BYTES: u64 = BASE_BYTES;
-
 /// What a file holds. The default stands for a missing file.
 #[derive(Debug, Default)]
 pub(super) struct Summary {
@@ -167,7 +164,7 @@ impl Reader {
     /// Passes on the valid entries that begin before `end`, each with its position and its log.
     fn read_entries(&mut self, salt: u64, end: u64, mut on_entry: impl FnMut(u64, &str, Body)) -> io::Result<()> {
         let salt = salt.to_be_bytes();
-        while let Some(position) = self.find(end.min(self.position + MAX_GAP_BYTES), |word| word == salt)? {
+        while let Some(position) = self.find(end, |word| word == salt)? {
             let length = format::entry_length(self.bytes(position, FRAME_BYTES)?);
             let length = length.filter(|length| *length as u64 <= BASE_BYTES).unwrap_or(0);
             let entry = format::decode_entry(self.bytes(position, length)?);

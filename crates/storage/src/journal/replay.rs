@@ -85,8 +85,7 @@ impl Journal {
         log_starts: &OffsetCheckpoint,
     ) -> Result<bool, StorageError> {
         let replayed_elsewhere = std::mem::take(&mut *self.replayed_elsewhere.lock());
-        let (mut segments, mut unreplayed) =
-            (Segments::new(&self.log_dir), Unreplayed::new(&self.log_dir, FILE_NAMES[0]));
+        let (mut segments, mut unreplayed) = (Segments::new(&self.log_dir), Unreplayed::new(&self.log_dir));
         // The number of each log's entries that are set aside. `None` for a deleted log.
         let mut misfits: BTreeMap<String, Option<usize>> = BTreeMap::new();
         for_each_part(&contents.files, |log, entries| {
@@ -113,7 +112,7 @@ impl Journal {
             tracing::error!(partition, entries, "journal entries do not fit into any log");
         }
         segments.sync()?;
-        unreplayed.flush()?;
+        unreplayed.keep_as(FILE_NAMES[0])?;
         for file in contents.files.iter().filter(|file| file.is_unreadable) {
             keep_file(&self.log_dir, &file.path)?;
         }

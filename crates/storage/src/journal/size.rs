@@ -47,15 +47,15 @@ impl Space {
         BASE_BYTES < size && (2 * self.max_file_bytes() < size || Some(SHRINK_AFTER) <= unneeded_for)
     }
 
-    /// What the operator can do if files of this size are often full.
-    pub fn remedy(self, size: u64) -> &'static str {
-        let with_ample_space = Self { usable_bytes: u64::MAX, ..self }.max_file_bytes();
-        if self.max_file_bytes() < with_ample_space.min(size + MIN_BYTES) {
+    /// What the operator can do if files with entries of this many logs are often full.
+    pub fn remedy(self, logs: usize) -> &'static str {
+        let would_grow = |other: Self| limit(logs, self.max_file_bytes()) < limit(logs, other.max_file_bytes());
+        if would_grow(Self { usable_bytes: u64::MAX, ..self }) {
             "free space on its disk, so that it can grow"
-        } else if self.allows_large_files {
-            "use a faster disk, or spread the partitions over more disks or brokers"
-        } else {
+        } else if would_grow(Self { allows_large_files: true, ..self }) {
             "run `vltava features upgrade`, so that it can grow"
+        } else {
+            "use a faster disk, or spread the partitions over more disks or brokers"
         }
     }
 }
@@ -95,10 +95,11 @@ mod tests {
     #[test]
     fn the_remedy_names_what_limits_the_journal() {
         assert!(space(0).remedy(0).starts_with("free space"));
-        assert!(space(8).remedy(256 << 20).starts_with("free space"));
-        assert!(space(8).remedy(BASE_BYTES).starts_with("use a faster disk"));
-        assert!(space(100).remedy(MAX_BYTES).starts_with("use a faster disk"));
-        assert!(Space { allows_large_files: false, ..space(100) }.remedy(BASE_BYTES).contains("features upgrade"));
+        assert!(space(8).remedy(2_000).starts_with("free space"));
+        assert!(space(8).remedy(100).starts_with("use a faster disk"));
+        assert!(space(100).remedy(5_000).starts_with("use a faster disk"));
+        let unfinalized = Space { allows_large_files: false, ..space(100) };
+        assert_eq!([100, 2_000].map(|logs| unfinalized.remedy(logs).contains("features upgrade")), [false, true]);
     }
 
     #[test]

@@ -1,40 +1,65 @@
 //! Sets aside what a replay cannot use.
 
-use std::path::Path;
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
 
-use super::format::{self, Entry};
-use super::size::BASE_BYTES;
-use crate::set_aside::set_aside_copy;
-use crate::{SetAsideReason, StorageError, set_aside, set_aside_bytes};
+use vltava_host::fs;
+
+use super::format::{self, Entry, SET_ASIDE_SALT};
+use crate::error::AtPath;
+use crate::set_aside::{build, id_of_contents, set_aside_copy};
+use crate::{SetAsideReason, StorageError, set_aside};
 
 const REASON: SetAsideReason = SetAsideReason::UnreplayedJournal;
 
-/// Entries that have no place in a log. Many of them become several items, which bounds the memory.
+/// After a crash, the repeated replay replaces it.
+const TEMPORARY_FILE: &str = "vltava-unreplayed.tmp";
+
+/// Collects the entries that have no place in a log, in a journal file of their own.
 pub(super) struct Unreplayed<'a> {
     log_dir: &'a Path,
-    file_name: &'a str,
-    entries: Vec<(String, Entry)>,
-    bytes: u64,
+    temporary: PathBuf,
+    /// Created for the first entry.
+    file: Option<fs::File>,
+    crc: u32,
+    length: usize,
 }
 
 impl<'a> Unreplayed<'a> {
-    pub const fn new(log_dir: &'a Path, file_name: &'a str) -> Self {
-        Self { log_dir, file_name, entries: Vec::new(), bytes: 0 }
+    pub fn new(log_dir: &'a Path) -> Self {
+        Self { log_dir, temporary: log_dir.join(TEMPORARY_FILE), file: None, crc: 0, length: 0 }
     }
 
     pub fn push(&mut self, log: &str, entry: &Entry) -> Result<(), StorageError> {
-        self.bytes += entry.bytes.len() as u64;
-        self.entries.push((log.to_owned(), entry.clone()));
-        if self.bytes < BASE_BYTES { Ok(()) } else { self.flush() }
+        let path = &self.temporary;
+        let (file, mut bytes) = match &mut self.file {
+            Some(file) => (file, Vec::new()),
+            none => {
+                // A crash during its rename may have left this name on an item's file.
+                fs::remove_if_present(path).at(path)?;
+                let file = fs::OpenOptions::new().write(true).create_new(true).open(path).at_or_full(path)?;
+                (none.insert(file), format::empty_file(SET_ASIDE_SALT))
+            }
+        };
+        format::put_copy(&mut bytes, SET_ASIDE_SALT, log, entry);
+        (self.crc, self.length) = (crc32c::crc32c_append(self.crc, &bytes), self.length + bytes.len());
+        file.write_all(&bytes).at_or_full(path)
     }
 
-    /// Durable on return.
-    pub fn flush(&mut self) -> Result<(), StorageError> {
-        if !self.entries.is_empty() {
-            set_aside_bytes(self.log_dir, self.file_name, &format::encode(&self.entries), REASON)?;
+    /// Makes one item of the entries, and returns whether there were any. Durable on return.
+    pub fn keep_as(self, file_name: &str) -> Result<bool, StorageError> {
+        let Some(file) = &self.file else { return Ok(false) };
+        file.sync_data().at_or_full(&self.temporary)?;
+        let fill = |item: &Path| fs::rename(&self.temporary, item.join(file_name)).at_or_full(item);
+        build(self.log_dir, file_name, id_of_contents(self.crc, self.length), REASON, fill).map(|_| true)
+    }
+}
+
+impl Drop for Unreplayed<'_> {
+    fn drop(&mut self) {
+        if self.file.is_some() {
+            let _ = fs::remove_file(&self.temporary);
         }
-        (self.entries, self.bytes) = (Vec::new(), 0);
-        Ok(())
     }
 }
 

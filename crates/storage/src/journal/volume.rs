@@ -133,19 +133,15 @@ fn remove_leftover(directory: &Path, log_dir: &Path) -> Result<(), StorageError>
     for name in FILE_NAMES {
         let path = directory.join(name);
         let file = Summary::read(&path, None)?;
-        let (mut unreplayed, mut is_kept) = (Unreplayed::new(log_dir, name), file.is_unreadable);
         if file.is_unreadable {
             keep_file(log_dir, &path)?;
         }
-        for_each_part(&[file], |log, entries| {
-            for entry in entries.iter().filter(|entry| !is_in_segment(&log_dir.join(log), entry)) {
-                is_kept = true;
-                unreplayed.push(log, entry)?;
-            }
-            Ok(())
+        let mut unreplayed = Unreplayed::new(log_dir);
+        for_each_part(std::slice::from_ref(&file), |log, entries| {
+            let mut unexplained = entries.iter().filter(|entry| !is_in_segment(&log_dir.join(log), entry));
+            unexplained.try_for_each(|entry| unreplayed.push(log, entry))
         })?;
-        unreplayed.flush()?;
-        if is_kept {
+        if unreplayed.keep_as(name)? || file.is_unreadable {
             tracing::warn!(path = %path.display(), "found the journal of another run, with records that no log has");
         }
     }

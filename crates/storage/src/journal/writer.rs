@@ -12,7 +12,7 @@ use vltava_host::random;
 
 use super::JournalAppend;
 use super::format::{self, FIRST_ENTRY_POSITION};
-use super::size::{BASE_BYTES, MIN_BYTES, grown};
+use super::size::{MIN_BYTES, grown};
 use crate::StorageError;
 use crate::error::AtPath;
 use crate::file::lazy_file::LazyFile;
@@ -82,11 +82,11 @@ impl Writer {
         Ok(())
     }
 
-    /// Frees the space beyond [`BASE_BYTES`]. It needs no sync, because no live entry is there.
-    pub fn shrink(&mut self) -> Result<(), StorageError> {
-        assert_eq!(self.position, FIRST_ENTRY_POSITION as u64, "only an empty file shrinks");
-        self.file.descriptor()?.set_len(BASE_BYTES).at_or_full(self.file.path())?;
-        self.size = BASE_BYTES;
+    /// Frees the space beyond `size`. It needs no sync, because no live entry is there.
+    pub fn shrink_to(&mut self, size: u64) -> Result<(), StorageError> {
+        assert!(self.position <= size, "the entries stay");
+        self.file.descriptor()?.set_len(size).at_or_full(self.file.path())?;
+        self.size = size;
         Ok(())
     }
 

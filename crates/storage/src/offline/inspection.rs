@@ -131,7 +131,7 @@ pub fn inspect(path: &Path, depth: Depth) -> Result<Inspection, StorageError> {
 fn state_from_parent(partition: &Path) -> Result<CheckpointedState, StorageError> {
     let name: Option<PartitionName> = partition.file_name().and_then(|name| name.to_str()?.parse().ok());
     let (Some(name), Some(log_dir)) = (name, partition.parent()) else { return Ok(CheckpointedState::default()) };
-    Ok(directory::Checkpoints::read(log_dir, &mut Inspection::default())?.state(&name))
+    Ok(directory::Checkpoints::read(log_dir, Some(&name.to_string()), &mut Inspection::default())?.state(&name))
 }
 
 /// Whether the directory contains a segment.

@@ -390,7 +390,7 @@ fn journals(out: &mut Out<'_, '_>, broker: &Broker) -> fmt::Result {
     let fallbacks = disks.iter().map(|disk| (of(&disk.log_dir), disk.log_dir.journal().fallbacks()));
     out.counters(
         "vltava_journal_fallbacks",
-        "Flushes that synced a segment because the journal had no space",
+        "Times that a log had to sync its segment because the journal had no space",
         fallbacks,
     )
 }

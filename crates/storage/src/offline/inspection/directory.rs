@@ -28,7 +28,8 @@ pub(super) struct Checkpoints {
 }
 
 impl Checkpoints {
-    pub fn read(log_dir: &Path, inspection: &mut Inspection) -> Result<Self, StorageError> {
+    /// Compares the journal with the segments of all logs, or `only` of one.
+    pub fn read(log_dir: &Path, only: Option<&str>, inspection: &mut Inspection) -> Result<Self, StorageError> {
         let mut checkpoint = |name: &str, is_needed: bool| match OffsetCheckpoint::open(log_dir.join(name)) {
             Ok(checkpoint) => Ok(Some(checkpoint)),
             Err(StorageError::Corrupt { path, reason, .. }) => {
@@ -75,7 +76,7 @@ impl Checkpoints {
                 inspection.note(path, "a part of the journal is torn or corrupt; the next start skips it");
             }
         }
-        let journaled = journal.missing_from_segments()?;
+        let journaled = journal.missing_from_segments(only)?;
         Ok(Self { recovery_points, high_watermarks, log_starts, cleaned, clean_shutdown, journaled })
     }
 
@@ -107,7 +108,7 @@ pub(super) fn inspect(log_dir: &Path, depth: Depth, inspection: &mut Inspection)
         inspection
             .corruption(&failed, "a write or flush failed in this directory; the page cache may differ from the disk");
     }
-    let checkpoints = Checkpoints::read(log_dir, inspection)?;
+    let checkpoints = Checkpoints::read(log_dir, None, inspection)?;
     let mut found = vec![];
     for (name, path) in partitions(log_dir, inspection)? {
         let state = checkpoints.state(&name);

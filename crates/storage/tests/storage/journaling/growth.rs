@@ -67,3 +67,21 @@ async fn a_large_file_shrinks_five_minutes_after_its_load() {
     drop((log, log_dir));
     assert_eq!(recover(root.path()).await.log.log_end_offset(), Offset(323));
 }
+
+#[tokio::test]
+async fn entries_after_a_hole_of_any_size_are_found() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let (log_dir, mut log) = start(root.path()).await;
+    append_and_commit(&log_dir, &mut log, 2, 0);
+    drop((log, log_dir));
+    fs::write(segment(root.path()), b"").expect("written");
+    let path = root.path().join("vltava-journal-0");
+    let journal = fs::read(&path).expect("read");
+    fs::write(&path, &journal[..512]).expect("written");
+    let file = fs::OpenOptions::new().write(true).open(&path).expect("opened");
+    fs::FileExt::write_all_at(&file, &journal[512..], 65 * MIB).expect("written");
+
+    let loaded = recover(root.path()).await;
+    assert_eq!(show(&loaded.log), "0..=1@0");
+    assert!(loaded.log_dir.is_possibly_incomplete(&name()));
+}
