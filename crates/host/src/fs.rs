@@ -1,6 +1,8 @@
 //! File access: the API of `std::fs`, plus the operations that durability needs. In the simulator's build, functions
 //! that sync are `#[track_caller]`, so that the disk can identify each sync site.
 
+mod sync_batch;
+
 #[cfg(not(vltava_sim))]
 pub use seam::{read, remove_file, rename, write};
 #[cfg(not(vltava_sim))]
@@ -21,10 +23,14 @@ pub use crate::disk::{
 
 #[expect(deprecated, reason = "keeps the old name at its old path")]
 pub use crate::compat::are_too_many_open;
+pub use sync_batch::SyncBatch;
 
 use std::io;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
+
+/// Whether the platform supports [`sync_file_system`]. Without it, a [`SyncBatch`] is the fastest way to sync many files.
+pub const HAS_FILE_SYSTEM_SYNC: bool = cfg!(any(vltava_sim, all(target_os = "linux", not(feature = "portable"))));
 
 /// An open directory. Open it before changing its entries, so that the sync cannot fail for lack of file descriptors.
 #[derive(Debug)]

@@ -37,6 +37,11 @@ pub fn sync_file_system(directory: &File) -> io::Result<bool> {
     Ok(true)
 }
 
+/// Linux has no call that writes a file's metadata without also flushing the drive.
+pub fn write_to_drive(file: &File) -> io::Result<()> {
+    file.sync_all()
+}
+
 /// Reads from the page cache only. Fails with `EAGAIN` if the first byte is not cached.
 pub fn read_cached(file: &File, buffer: &mut [u8], position: u64) -> rustix::io::Result<usize> {
     rustix::io::preadv2(file, &mut [io::IoSliceMut::new(buffer)], position, ReadWriteFlags::NOWAIT)

@@ -39,6 +39,11 @@ pub fn sync_file_system(_directory: &File) -> io::Result<bool> {
     Ok(false)
 }
 
+/// A plain `fsync`. On macOS it leaves the data in the drive's cache, whereas [`File::sync_all`] is `F_FULLFSYNC`.
+pub fn write_to_drive(file: &File) -> io::Result<()> {
+    Ok(rustix::io::retry_on_intr(|| rustix::fs::fsync(file))?)
+}
+
 /// An ordinary read, which blocks if the data is not cached.
 pub fn read_cached(file: &File, buffer: &mut [u8], position: u64) -> rustix::io::Result<usize> {
     rustix::io::pread(file, buffer, position)

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, ErrorKind, Read as _};
 use std::num::NonZeroU64;
-use std::os::fd::AsRawFd as _;
+use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
@@ -34,6 +34,13 @@ macro_rules! contract {
                 os::drop_from_cache(&file, 0, NonZeroU64::new(6).unwrap()).unwrap();
                 file.read_exact_at(&mut buffer, 0).unwrap();
                 assert_eq!(&buffer, b"record");
+            }
+
+            #[test]
+            fn a_failed_write_to_the_drive_is_reported() {
+                os::write_to_drive(&unlinked_file(b"record")).unwrap();
+                let socket = OwnedFd::from(UnixStream::pair().unwrap().0);
+                os::write_to_drive(&socket.into()).unwrap_err();
             }
 
             #[test]

@@ -1152,6 +1152,22 @@ async fn an_image_is_applied_while_newer_images_add_partitions_faster_than_they_
     }
 }
 
+/// The first consumer group creates that many partitions, and each drive flush takes milliseconds on macOS.
+#[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(target_os = "linux", ignore = "with syncfs, dirty pages decide; part of `just test portable`")]
+async fn fifty_new_logs_share_one_sync_without_syncfs() {
+    let cluster = Cluster::start(1, &[]).await;
+    cluster.leader(partition_of(cluster.create_topic("single", &[&[1]], &[]))).await;
+    cluster.create_topic("many", &[&[1][..]; 50], &[]);
+    let manager = &cluster.broker(1).manager;
+    until("all replicas are hosted", || manager.partitions().len() == 51).await;
+    // Only a log with syncs of its own starts with indexes.
+    let log_dir = manager.log_dirs.disks()[0].log_dir.path();
+    let has_index = |log: &str| log_dir.join(log).join("00000000000000000000.index").exists();
+    assert!(has_index("single-0"));
+    assert_eq!((0..50).filter(|index| has_index(&format!("many-{index}"))).count(), 0);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn new_partitions_do_not_wait_until_old_ones_are_removed() {
     let cluster = Cluster::start(1, &[]).await;

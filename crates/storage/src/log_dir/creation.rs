@@ -1,4 +1,4 @@
-//! Creates logs, one at a time or many with one sync of the file system.
+//! Creates logs, one at a time or many with one shared sync.
 //!
 //! A crash before that sync may leave any part of a new log, which has no records yet. The next start removes a
 //! directory without a valid `partition.metadata`, and completes any other.
@@ -11,7 +11,6 @@ use vltava_types::TopicId;
 
 use super::{LogDir, free_name};
 use crate::error::AtPath;
-use crate::file::lazy_file::LazyFile;
 use crate::state::partition_metadata;
 use crate::{Log, LogConfig, LogOptions, PartitionName, StorageError};
 
@@ -43,17 +42,32 @@ impl LogDir {
         self.create_with(Log::create_unsynced, partition, topic_id, config).map(UnsyncedLog)
     }
 
-    /// Makes new logs of this directory durable, and returns them in the same order. It waits for all writes to the
-    /// file system: see [`fs::is_file_system_sync_cheap`]. An error means that the log directory has failed.
+    /// Makes new logs of this directory durable, and returns them in the same order. With `syncfs`, it waits for all
+    /// writes to the file system: see [`fs::is_file_system_sync_cheap`].
+    ///
+    /// After [`StorageError::TooManyFiles`], the logs can be created again. Any other error means that the log directory
+    /// has failed.
     pub fn sync_created(&self, logs: Vec<UnsyncedLog>) -> Result<Vec<Log>, StorageError> {
-        if !self.directory.sync_file_system().at(&self.path)? {
-            let sync = |UnsyncedLog(log): &UnsyncedLog| {
-                LazyFile::new(log.directory.join(partition_metadata::FILE_NAME)).sync_data()?;
-                fs::sync_dir(&log.directory).at(&log.directory)
-            };
-            logs.iter().try_for_each(sync).and_then(|()| self.sync()).map_err(StorageError::into_disk_failure)?;
+        let logs: Vec<Log> = logs.into_iter().map(|UnsyncedLog(log)| log).collect();
+        if self.directory.sync_file_system().at(&self.path)? {
+            return Ok(logs);
         }
-        Ok(logs.into_iter().map(|UnsyncedLog(log)| log).collect())
+        let outcome = self.sync_files_of(&logs);
+        if let Err(StorageError::TooManyFiles { .. }) = outcome {
+            // This needs no descriptor. The next attempt or the next start removes the rest.
+            for path in logs.iter().map(|log| log.directory.join(partition_metadata::FILE_NAME)) {
+                fs::remove_file(&path).at(&path)?;
+            }
+        }
+        outcome.map(|()| logs)
+    }
+
+    fn sync_files_of(&self, logs: &[Log]) -> Result<(), StorageError> {
+        let batch = fs::SyncBatch::new(&self.directory).at(&self.path)?;
+        for log in logs {
+            batch.add_tree(&log.directory).at(&log.directory)?;
+        }
+        batch.finish().at(&self.path)
     }
 
     fn create_with(

@@ -165,7 +165,7 @@ impl LogOpener {
                 && self.broker.assignment(**id, image).is_none_or(is_candidate)
         };
         let new = missing.iter().take(SHARED_SYNC_BATCH).take_while(is_new).count();
-        if new > BATCH && fs::is_file_system_sync_cheap() { new } else { BATCH }
+        if new > BATCH && (!fs::HAS_FILE_SYSTEM_SYNC || fs::is_file_system_sync_cheap()) { new } else { BATCH }
     }
 
     /// Opens or creates the logs that `image` still assigns here, and records each outcome in the hosted partitions.

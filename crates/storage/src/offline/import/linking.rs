@@ -71,8 +71,10 @@ impl KafkaDirectory {
         let identity = self.path.join(MetaProperties::FILE_NAME);
         fs::write(&identity, contents.identity.print()).at_or_full(&identity)?;
         if !fs::sync_file_system(&self.path).at(&self.path)? {
-            self.own_entries()?.iter().try_for_each(|path| sync_all(path))?;
-            fs::sync_dir(&self.path).at(&self.path)?;
+            let directory = fs::Directory::open(&self.path).at(&self.path)?;
+            let batch = fs::SyncBatch::new(&directory).at(&self.path)?;
+            self.own_entries()?.iter().try_for_each(|path| batch.add_tree(path).at(path))?;
+            batch.finish().at(&self.path)?;
         }
         Ok(())
     }
@@ -132,12 +134,4 @@ fn fill_gap(directory: &Path, epochs: &EpochCache, mut gap: Range<Offset>) -> Re
 fn copy(source: &Path, directory: &Path) -> Result<(), StorageError> {
     let target = directory.join(name_of(source));
     fs::write(&target, fs::read(source).at(source)?).at_or_full(&target)
-}
-
-fn sync_all(path: &Path) -> Result<(), StorageError> {
-    if is_directory(path) {
-        list(path)?.iter().try_for_each(|entry| sync_all(entry))?;
-        return fs::sync_dir(path).at(path);
-    }
-    fs::OpenOptions::new().read(true).open(path).and_then(|file| file.sync_data()).at(path)
 }
