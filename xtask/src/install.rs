@@ -76,6 +76,7 @@ const SEMVER_CHECKS: &str = "cargo-semver-checks@0.51.0";
 const ACTIONLINT: &[&str] = &["actionlint=1.7.12", "shellcheck=0.11.0"];
 const KUBERNETES_CLIENTS: &[&str] = &["kubernetes-client=1.34.3", "kubernetes-helm=4.2.0", "kustomize=5.7.1"];
 const NEWEST_POSTGRES: &[&str] = &["postgresql=18.6"];
+const RUST_FOR_MACOS: &[&str] = &["rust=1.96.0", "rust-std-aarch64-apple-darwin=1.96.0"];
 const SEAWEEDFS: &[&str] = &["seaweedfs=4.18"];
 
 /// The options that give a short-lived JVM the least CPU time.
@@ -220,6 +221,11 @@ pub fn actionlint() -> anyhow::Result<PathBuf> {
 /// The newest PostgreSQL, which Debian lacks; returns the directory of its programs.
 pub fn newest_postgres() -> anyhow::Result<PathBuf> {
     conda("postgresql", NEWEST_POSTGRES)
+}
+
+/// A Rust toolchain with the standard library for macOS; returns the directory of its programs.
+pub fn rust_for_macos() -> anyhow::Result<PathBuf> {
+    conda("rust-for-macos", RUST_FOR_MACOS)
 }
 
 /// The S3 server SeaweedFS, unless `WEED` names one; returns the program.

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::cluster::{LocalCluster, build_for_tests, build_release, cargo_run};
+use crate::privileges::{test_as_ordinary_user, test_as_root};
 use crate::sim::{self, LongRuns, STORAGE_TESTS};
 use crate::{cargo, dist, empty_directory, image, install, python_module, root, run, target};
 
@@ -19,6 +20,9 @@ const MUTATION_TESTS: [&str; 4] = [
     "availability_runs_detect_disabled_rules",
     "a_handover_without_its_wait_is_detected",
 ];
+
+/// Selects the Rust tests that need root, which a plain `cargo test` ignores.
+const PRIVILEGED_TESTS: [&str; 3] = ["--test=storage", "--", "--ignored"];
 
 /// Which of a suite's tests run.
 #[derive(Default)]
@@ -45,12 +49,20 @@ pub fn workspace_build() -> anyhow::Result<()> {
 }
 
 pub fn workspace(selection: &Selection) -> anyhow::Result<()> {
-    run(cargo().args(["test", "--workspace", "--no-fail-fast"]).args(&selection.filter))
+    run(test_as_ordinary_user()?.arg("--workspace").args(&selection.filter))
+}
+
+pub fn privileged(selection: &Selection) -> anyhow::Result<()> {
+    // With one package selected, its dependencies would get other features and be compiled again.
+    run(test_as_root().arg("--workspace").args(PRIVILEGED_TESTS).args(&selection.filter))
 }
 
 pub fn portable() -> anyhow::Result<()> {
     let packages = ["host", "storage", "replica", "broker"].map(|name| format!("--package=vltava-{name}"));
-    run(cargo().args(["test", "--no-fail-fast", "--features=vltava-host/portable"]).args(packages))
+    let feature = "--features=vltava-host/portable";
+    run(cargo().args(["test", "--no-fail-fast", feature]).args(&packages))?;
+    run(cargo().args(["test", feature]).args(&packages).args(["--lib", "without_syncfs", "--", "--ignored"]))?;
+    run(test_as_root().arg(feature).args(&packages).args(PRIVILEGED_TESTS))
 }
 
 pub fn long_patterns() -> anyhow::Result<()> {

@@ -8,7 +8,7 @@ use crate::cluster::build_for_tests;
 use crate::runners::{self, Selection};
 use crate::sim::LongRuns;
 use crate::stage::Timeouts;
-use crate::{compatibility, install, lints, run, sim, upgrade};
+use crate::{compatibility, install, lints, macos, run, sim, upgrade};
 
 use Phase::{Brokers, Build, Long, OnRequest, RustTests};
 
@@ -55,8 +55,9 @@ const SUITES: &[Suite] = &[
     whole(Build, "style", "rustfmt, ruff, mypy and ESLint", lints::all_but_clippy),
     whole(Build, "workspace-build", "Build of the broker, the tests and the examples", runners::workspace_build),
     whole(Build, "sim-build", "Build of the simulator", || run(sim::tests_command().arg("--no-run"))),
-    tests(RustTests, "workspace", "Tests of all crates, and the fuzzers' corpora", runners::workspace),
+    tests(RustTests, "workspace", "Tests of all crates and the fuzzers' corpora, without root", runners::workspace),
     tests(RustTests, "sim", "Whole clusters on a simulated clock, network and disk", runners::simulator),
+    tests(RustTests, "privileged", "Storage on full file systems. Needs root or sudo", runners::privileged),
     tests(Brokers, "cluster", "Faults on real broker processes, and upgrades", runners::cluster),
     // Long before chaos, whose new network interfaces make Chromium abort its requests.
     tests(Brokers, "console", "Web console in Chromium", runners::console),
@@ -127,6 +128,7 @@ const SUITES: &[Suite] = &[
     whole(Long, "rolling-upgrade", "From the last release and back, under load", || upgrade::roll(None)),
     whole(Long, "release", "The README's builds, and the suite `cluster` on a release build", runners::release),
     whole(Long, "portable", "The tests of storage and the broker without Linux-only calls", runners::portable),
+    whole(Long, "macos", "Type check of all crates and their tests for macOS", macos::check),
     whole(Long, "compatibility", "The libraries' public API beside the last release's", compatibility::check),
     whole(Long, "workflows", "GitHub's workflows, by actionlint", lints::workflows),
     tests(Long, "containers", "Compose files and Testcontainers, in Docker", runners::containers_with_engine),

@@ -212,3 +212,6 @@ impl Broker {
         found.ok()?.ok().map(|image| Arc::clone(&image))
     }
 }
+
+#[cfg(test)]
+vltava_testing::raise_open_file_limit!();

@@ -47,3 +47,6 @@ pub use store::observer;
 #[cfg(vltava_sim)]
 pub use store::power_loss;
 pub use store::stored_member::StoredMember;
+
+#[cfg(test)]
+vltava_testing::raise_open_file_limit!();

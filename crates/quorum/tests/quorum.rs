@@ -21,6 +21,8 @@ use vltava_protocol::batch;
 use vltava_quorum::{DEFAULT_ELECTION_TIMEOUT, Handle, QuorumConfig};
 use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, IncarnationId, MetadataOffset, TopicId};
 
+vltava_testing::raise_open_file_limit!();
+
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Nodes by id, running or not.

@@ -26,3 +26,6 @@ pub mod replica_manager;
 mod replica_stream;
 mod stream_memory;
 mod validator;
+
+#[cfg(test)]
+vltava_testing::raise_open_file_limit!();

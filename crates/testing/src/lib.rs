@@ -4,11 +4,14 @@
 //! that program again for itself, with [`alone`] or [`is_alone`].
 
 mod images;
+mod open_files;
 
 use std::io::{BufRead as _, BufReader};
 use std::process::Command;
 
 pub use images::registration;
+#[cfg(target_os = "linux")]
+pub use open_files::{open_deleted_files, open_files};
 
 /// The variable that names the test for which a process was started.
 const CHILD: &str = "VLTAVA_TEST_ALONE";

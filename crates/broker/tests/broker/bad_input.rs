@@ -301,7 +301,12 @@ async fn stopping_finishes_requests_and_closes_connections() {
 
 /// This process's memory, as the kernel counts it. A test that measures it needs a process of its own.
 fn resident_bytes() -> usize {
-    let statm = vltava_host::fs::read_to_string(std::path::Path::new("/proc/self/statm")).unwrap_or_default();
-    let pages: usize = statm.split(' ').nth(1).and_then(|pages| pages.parse().ok()).unwrap_or(0);
-    pages * 4096
+    let kibibytes = if vltava_host::process::HAS_PROCFS {
+        let status = vltava_host::fs::read_to_string("/proc/self/status").expect("procfs is mounted");
+        status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.strip_suffix("kB")).expect("a size").to_owned()
+    } else {
+        let ps = std::process::Command::new("ps").args(["-o", "rss=", "-p", &std::process::id().to_string()]).output();
+        String::from_utf8(ps.expect("ps runs").stdout).expect("text")
+    };
+    kibibytes.trim().parse::<usize>().expect("a number") * 1024
 }

@@ -5,3 +5,5 @@ mod bad_input;
 mod compaction;
 mod serving;
 mod support;
+
+vltava_testing::raise_open_file_limit!();

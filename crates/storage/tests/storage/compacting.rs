@@ -467,7 +467,7 @@ fn existing_readers_keep_the_replaced_segments() {
 /// Otherwise the first pass over a large log would need free space for a second copy of it.
 #[test]
 fn pass_does_not_keep_replaced_segments_open() {
-    let Fixture { directory, mut log } = fixture();
+    let Fixture { directory: _directory, mut log } = fixture();
     for i in 0..60 {
         append(&mut log, &format!("a={i} b={i} c{i}={i}"));
     }
@@ -481,7 +481,8 @@ fn pass_does_not_keep_replaced_segments_open() {
                 assert!(log.replace_segments(&cleaned, NOW).expect("replaced"));
                 drop(cleaned);
                 log.remove_deleted_files(TimestampMs(NOW.value() + 60_000)).expect("removed");
-                assert_eq!(open_deleted_files(directory.path()), 0);
+                #[cfg(target_os = "linux")]
+                assert_eq!(vltava_testing::open_deleted_files(log.directory()), 0);
                 replaced += 1;
             }
             CleaningStep::Done(_) => break,
@@ -489,13 +490,6 @@ fn pass_does_not_keep_replaced_segments_open() {
     }
     assert!(replaced > 3, "{}", show_segments(&log));
     assert_eq!(pass.free_space_needed(), 0);
-}
-
-/// The number of deleted files under `directory` that this process still has open.
-fn open_deleted_files(directory: &Path) -> usize {
-    let descriptors = fs::read_dir("/proc/self/fd").expect("it is Linux").flatten();
-    let files = descriptors.filter_map(|descriptor| descriptor.path().read_link().ok());
-    files.filter(|file| file.starts_with(directory) && file.to_string_lossy().ends_with(" (deleted)")).count()
 }
 
 #[test]

@@ -14,6 +14,7 @@ mod journaling;
 mod log_dirs;
 mod model;
 mod naming;
+mod open_file_limit;
 mod recovering;
 mod regions;
 mod relocating;
@@ -22,3 +23,5 @@ mod scrubbing;
 mod setting_aside;
 mod skipping;
 mod truncating;
+
+vltava_testing::raise_open_file_limit!();

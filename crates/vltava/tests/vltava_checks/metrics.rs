@@ -64,6 +64,7 @@ async fn every_metric_is_documented_and_every_documented_metric_is_published() {
         .filter_map(|line| line.strip_prefix("| `")?.split_once("` |"))
         .flat_map(|(names, _)| names.split("`<br>`").map(str::to_owned))
         .filter(|name| !name.starts_with('/'))
+        .filter(|name| cfg!(target_os = "linux") || !needs_procfs(name))
         .collect();
     let difference: Vec<_> = published.symmetric_difference(&documented).collect();
     assert!(difference.is_empty(), "published or documented only: {difference:?}\n{text}");
@@ -72,6 +73,10 @@ async fn every_metric_is_documented_and_every_documented_metric_is_published() {
     assert!(text.contains("vltava_active_controller 1\n"), "{text}");
     drop(view);
     node.stop().await;
+}
+
+fn needs_procfs(name: &str) -> bool {
+    name.starts_with("process_") || name.contains("_linux_disk_")
 }
 
 /// The name as it is written in queries: counters end in `_total`.

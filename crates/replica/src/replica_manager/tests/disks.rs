@@ -251,8 +251,8 @@ async fn a_scrub_keeps_at_most_one_deleted_segment_open() {
     tokio::time::sleep(Duration::from_millis(300)).await;
     leader.clean_up(TimestampMs(last.value() + 10_000), i64::MAX).expect("the disk works");
     assert_eq!(leader.log_start_offset(), Offset(20));
-    let directory = directory_of(&leader);
-    until("the other segments are closed", || open_deleted_files(&directory) <= 3).await;
+    #[cfg(target_os = "linux")]
+    until("the other segments are closed", || vltava_testing::open_deleted_files(&directory_of(&leader)) <= 3).await;
 }
 
 /// Otherwise the files of a log that gets no more appends would stay open.
@@ -279,13 +279,6 @@ fn append_segments(leader: &Arc<Partition>, count: i64) -> TimestampMs {
         append(leader, Acks::Leader, &builder.build()).expect("the replica is the leader");
         timestamp
     })
-}
-
-/// Counts the deleted files of a log that this process still has open.
-fn open_deleted_files(directory: &Path) -> usize {
-    let descriptors = fs::read_dir("/proc/self/fd").expect("procfs is mounted").flatten();
-    let files = descriptors.filter_map(|descriptor| descriptor.path().read_link().ok());
-    files.filter(|file| file.starts_with(directory) && file.to_string_lossy().ends_with(" (deleted)")).count()
 }
 
 /// The remaining log starts later than the leader's, and nothing in the log itself shows that.
