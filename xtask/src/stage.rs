@@ -256,7 +256,9 @@ mod tests {
 
     #[test]
     fn cpu_time_includes_children() {
-        let spin_for_a_second = "(ulimit -t 1; while :; do :; done); exit 0";
+        // `ulimit -t` counts by sampling, so on a busy machine it can end the child early.
+        let spin_for_a_second =
+            "(while read -r stat </proc/self/stat; set -- $stat; [ $((${14} + ${15})) -lt 100 ]; do :; done); exit 0";
         let (ending, _) = check(spin_for_a_second, Timeouts { suite: HOUR, rust_test: HOUR });
         assert!(ending.passed);
         assert!(Duration::from_millis(900) <= ending.cpu_time.unwrap());

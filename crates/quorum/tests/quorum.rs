@@ -410,23 +410,27 @@ async fn a_wiped_node_does_not_vote_under_its_old_id() {
     cluster.start_all().await;
     let epoch = register(cluster.handle(1), 1, 1).await;
     let last = allocate(cluster.handle(1), 1, epoch).await;
-    let old_directory = cluster.handle(3).directory_id();
+    // A restarted node still names its last leader, so that one stays down. On a busy machine it may be any node.
+    let old_leader = cluster.leader().await;
+    let [intact, wiped] = [old_leader % 3 + 1, (old_leader + 1) % 3 + 1];
+    let old_directory = cluster.handle(wiped).directory_id();
     cluster.converge().await;
-    for id in [1, 2, 3] {
+    // The leader stops last, or the others might elect another one in between.
+    for id in [intact, wiped, old_leader] {
         cluster.kill(id).await;
     }
 
     // One node with its log and one wiped node are two of three, but not a majority.
-    cluster.wipe(3);
-    cluster.start(2).await;
-    cluster.start(3).await;
-    assert_ne!(cluster.handle(3).directory_id(), old_directory);
+    cluster.wipe(wiped);
+    cluster.start(intact).await;
+    cluster.start(wiped).await;
+    assert_ne!(cluster.handle(wiped).directory_id(), old_directory);
     let quiet_until = Instant::now() + Duration::from_secs(4);
     while Instant::now() < quiet_until {
-        for id in [2, 3] {
+        for id in [intact, wiped] {
             let leader = *cluster.handle(id).leader().borrow();
             assert!(
-                leader.is_none() || leader == Some(BrokerId(1)),
+                leader.is_none() || leader == Some(BrokerId(old_leader)),
                 "elected with the vote of a wiped node: {leader:?}"
             );
         }
@@ -434,25 +438,25 @@ async fn a_wiped_node_does_not_vote_under_its_old_id() {
     }
 
     // The two nodes with logs elect a leader. It adds the wiped node under its new directory, and later promotes it.
-    cluster.start(1).await;
-    let next = allocate(cluster.handle(1), 1, epoch).await;
+    cluster.start(old_leader).await;
+    let next = allocate(cluster.handle(old_leader), 1, epoch).await;
     assert!(next > last);
-    let new_directory = cluster.handle(3).directory_id();
+    let new_directory = cluster.handle(wiped).directory_id();
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        let status = cluster.handle(1).status();
-        if status.voters.iter().any(|voter| voter.node_id == BrokerId(3) && voter.directory_id == new_directory) {
+        let status = cluster.handle(old_leader).status();
+        if status.voters.iter().any(|voter| voter.node_id == BrokerId(wiped) && voter.directory_id == new_directory) {
             break;
         }
-        assert!(Instant::now() < deadline, "node 3 does not vote again: {status:?}");
+        assert!(Instant::now() < deadline, "node {wiped} does not vote again: {status:?}");
         sleep(Duration::from_millis(20)).await;
     }
     cluster.converge().await;
 
     // Now its vote counts.
-    cluster.kill(1).await;
-    assert!(allocate(cluster.handle(3), 1, epoch).await > next);
-    assert_eq!(cluster.voters_according_to(3), BTreeSet::from([1, 2, 3]));
+    cluster.kill(old_leader).await;
+    assert!(allocate(cluster.handle(wiped), 1, epoch).await > next);
+    assert_eq!(cluster.voters_according_to(wiped), BTreeSet::from([1, 2, 3]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
