@@ -2,12 +2,12 @@
 //! A shard is a fixed share of the partitions, and its streams run on one data thread.
 //!
 //! A stream is opened when there is a partition to follow, and reopened after a backoff when it breaks. In a new stream
-//! every partition subscribes again from its log end offset, so no state is kept across streams.
+//! every partition subscribes again from its log end offset, so only its truncation in progress outlasts a stream.
 
 mod granter;
+mod truncations;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -29,6 +29,7 @@ use vltava_replication::catch_up::Grant;
 use vltava_types::{Backoff, BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, TopicPartition, mutation};
 
 use self::granter::{Granter, StreamGrants};
+use self::truncations::Truncations;
 use crate::dirty_set::DirtySet;
 use crate::disk::Disk;
 use crate::partition::{LeaderUpdateError, Partition};
@@ -251,7 +252,7 @@ async fn run(
     streams: Arc<AtomicU64>,
     granter: Arc<Granter>,
 ) {
-    let mut backoff = BACKOFF;
+    let (mut backoff, mut truncations) = (BACKOFF, Truncations::new());
     loop {
         while assignment.is_empty() {
             assignment.changed.notified().await;
@@ -269,7 +270,8 @@ async fn run(
                     tracing::debug!(%leader, "opened a replica stream");
                     context.on_stream_opened(leader);
                     let number = streams.fetch_add(1, Ordering::Relaxed);
-                    let mut stream = Stream::new(&*context, leader, number, &assignment, frames, &granter);
+                    let mut stream =
+                        Stream::new(&*context, leader, number, &assignment, frames, &granter, &mut truncations);
                     let outcome = stream.run(updates).await;
                     if outcome.is_err() {
                         context.on_stream_lost(leader);
@@ -308,6 +310,7 @@ struct Stream<'a> {
     paused: BTreeMap<TopicPartition, Instant>,
     /// The partitions whose disk had no space for the leader's records.
     out_of_space: BTreeSet<TopicPartition>,
+    truncations: &'a mut Truncations,
     next_id: SubscriptionId,
     received_bytes: u64,
     reported_bytes: u64,
@@ -334,6 +337,7 @@ impl<'a> Stream<'a> {
         assignment: &'a Assignment,
         frames: mpsc::Sender<FollowerMessage>,
         granter: &'a Granter,
+        truncations: &'a mut Truncations,
     ) -> Self {
         Self {
             context,
@@ -347,6 +351,7 @@ impl<'a> Stream<'a> {
             subscribed: BTreeMap::new(),
             paused: BTreeMap::new(),
             out_of_space: BTreeSet::new(),
+            truncations,
             next_id: 1,
             received_bytes: 0,
             reported_bytes: 0,
@@ -377,6 +382,7 @@ impl<'a> Stream<'a> {
                     }
                     self.reconcile(self.assignment.take_changes());
                 }
+                Some((partition, outcome)) = self.truncations.next() => self.resubscribe(&partition, outcome),
                 // Retries come before the leader's frames, which could otherwise starve them.
                 () = sleep_until(next_retry) => {
                     let now = Instant::now();
@@ -405,6 +411,7 @@ impl<'a> Stream<'a> {
             self.paused.remove(&partition);
             let subscribed = self.subscribed.get(&partition).copied();
             match (self.assignment.get(partition), subscribed) {
+                (Some(_), None) if self.truncations.contains(partition) => {}
                 (Some(partition), None) if self.is_out_of_space(&partition) || partition.is_disk_hung() => {
                     self.paused.insert(partition.id(), Instant::now() + DISK_PAUSE);
                 }
@@ -473,96 +480,92 @@ impl<'a> Stream<'a> {
             if let UpdateKind::Records(records) = &update.news {
                 self.received_bytes += records.len() as u64;
             }
-            if let ControlFlow::Break((following, pause)) = self.apply(&update) {
-                self.resubscribe_after(&following, pause);
-            }
+            self.apply(update);
         }
     }
 
-    /// Applies one update. If that ends the subscription, breaks with it and with the pause before the next one.
+    /// Applies one update. Any but records ends the subscription.
     ///
     /// Another thread may have moved the partition to a new leader epoch, so the partition checks the epoch again under
     /// its lock.
-    fn apply(&mut self, update: &Update) -> ControlFlow<(Following, Duration)> {
-        let Some(Following { partition, leader_epoch }) = self.subscriptions.get(&update.id) else {
-            return ControlFlow::Continue(());
-        };
-        if !matches!(update.news, UpdateKind::Refused(_))
-            && partition.reset_if_stale(*leader_epoch, update.high_watermark)
-        {
-            self.outgoing.unsubscribe.push(update.id);
-            let following = self.remove_subscription(update.id).expect("it was found above");
-            return ControlFlow::Break((following, Duration::ZERO));
+    fn apply(&mut self, update: Update) {
+        let Update { id, high_watermark, log_start_offset, replicated_offset, awaits_flush, news } = update;
+        let Some(following) = self.subscriptions.get(&id) else { return };
+        let (partition, epoch) = (&following.partition, following.leader_epoch);
+        if !matches!(news, UpdateKind::Refused(_)) && partition.reset_if_stale(epoch, high_watermark) {
+            return self.unsubscribe_and_retry(id, Ok(()));
         }
-        let (outcome, is_over, mut pause) = match &update.news {
+        match news {
             UpdateKind::Records(records) => {
-                let outcome = partition.on_leader_records(
-                    *leader_epoch,
-                    records,
-                    update.high_watermark,
-                    update.log_start_offset,
-                    update.awaits_flush,
-                );
-                if outcome.is_ok() {
-                    partition.on_replicated(update.replicated_offset);
+                match partition.on_leader_records(epoch, &records, high_watermark, log_start_offset, awaits_flush) {
+                    Ok(()) => partition.on_replicated(replicated_offset),
+                    Err(error) => self.unsubscribe_and_retry(id, Err(error)),
                 }
-                (outcome, false, Duration::ZERO)
             }
             UpdateKind::Diverging(end) => {
-                (partition.on_leader_diverging(*leader_epoch, *end, update.high_watermark), true, Duration::ZERO)
+                self.truncate(id, move |it| it.on_leader_diverging(epoch, end, high_watermark))
             }
-            UpdateKind::OtherBatch => {
-                (partition.on_other_batch(*leader_epoch, update.high_watermark), true, Duration::ZERO)
-            }
-            UpdateKind::OutOfRange { log_start_offset, log_end_offset } => {
-                let outcome = partition.on_leader_out_of_range(
-                    *leader_epoch,
-                    *log_start_offset,
-                    *log_end_offset,
-                    update.high_watermark,
-                );
-                (outcome, true, Duration::ZERO)
+            UpdateKind::OtherBatch => self.truncate(id, move |it| it.on_other_batch(epoch, high_watermark)),
+            UpdateKind::OutOfRange { log_start_offset: start, log_end_offset: end } => {
+                self.truncate(id, move |it| it.on_leader_out_of_range(epoch, start, end, high_watermark));
             }
             UpdateKind::MovedToRemote { offset, producers } => {
-                (partition.on_moved_to_remote(*leader_epoch, *offset, producers), true, Duration::ZERO)
+                self.truncate(id, move |it| it.on_moved_to_remote(epoch, offset, &producers));
             }
             UpdateKind::Refused(code) => {
                 tracing::debug!(
                     partition = %partition.name(), leader = %self.leader, %code, "the leader rejected a subscription"
                 );
-                if *code == ErrorCode::PositionOutOfRange {
+                if code == ErrorCode::PositionOutOfRange {
                     partition.on_found_incomplete();
                 }
-                (Ok(()), true, rejection_pause(*code, self.paused.len()))
+                let following = self.remove_subscription(id).expect("it was found above");
+                self.resubscribe_after(following.partition.id(), rejection_pause(code, self.paused.len()));
             }
-        };
-        if matches!(outcome, Err(LeaderUpdateError::Full)) {
-            tracing::debug!(
-                partition = %partition.name(), leader = %self.leader, "no free space for the leader's records"
-            );
-            self.out_of_space.insert(partition.id());
-            partition.disk().room.on_stalled(partition.id());
-            pause = DISK_PAUSE;
-            self.outgoing.unsubscribe.push(update.id);
-        } else if let Err(error) = outcome {
-            tracing::warn!(
-                name: "every-30-seconds",
-                partition = %partition.name(), leader = %self.leader, %error, "rejected an update from the leader"
-            );
-            pause = REJECTION_PAUSE;
-            // Stop the leader from sending more.
-            self.outgoing.unsubscribe.push(update.id);
-        } else if !is_over {
-            return ControlFlow::Continue(());
-        }
-        match self.remove_subscription(update.id) {
-            Some(following) => ControlFlow::Break((following, pause)),
-            None => ControlFlow::Continue(()),
         }
     }
 
-    fn resubscribe_after(&mut self, following: &Following, pause: Duration) {
-        let id = following.partition.id();
+    /// Forgets a subscription that the leader has ended. The partition subscribes again after `work`.
+    fn truncate(
+        &mut self,
+        id: SubscriptionId,
+        work: impl FnOnce(&Partition) -> Result<(), LeaderUpdateError> + Send + 'static,
+    ) {
+        let following = self.remove_subscription(id).expect("the update has a subscription");
+        self.truncations.start(following.partition, work);
+    }
+
+    /// Stops the leader from sending more, and subscribes again.
+    fn unsubscribe_and_retry(&mut self, id: SubscriptionId, outcome: Result<(), LeaderUpdateError>) {
+        self.outgoing.unsubscribe.push(id);
+        let following = self.remove_subscription(id).expect("the update has a subscription");
+        self.resubscribe(&following.partition, outcome);
+    }
+
+    /// Subscribes again, after a pause if the last update has failed.
+    fn resubscribe(&mut self, partition: &Partition, outcome: Result<(), LeaderUpdateError>) {
+        let pause = match outcome {
+            Ok(()) => Duration::ZERO,
+            Err(LeaderUpdateError::Full) => {
+                tracing::debug!(
+                    partition = %partition.name(), leader = %self.leader, "no free space for the leader's records"
+                );
+                self.out_of_space.insert(partition.id());
+                partition.disk().room.on_stalled(partition.id());
+                DISK_PAUSE
+            }
+            Err(error) => {
+                tracing::warn!(
+                    name: "every-30-seconds",
+                    partition = %partition.name(), leader = %self.leader, %error, "rejected an update from the leader"
+                );
+                REJECTION_PAUSE
+            }
+        };
+        self.resubscribe_after(partition.id(), pause);
+    }
+
+    fn resubscribe_after(&mut self, id: TopicPartition, pause: Duration) {
         if pause > Duration::ZERO {
             self.paused.insert(id, Instant::now() + pause);
         } else {

@@ -1,14 +1,18 @@
-//! A log directory that stalls does not stall the others.
+//! A log directory or a partition that stalls does not stall the others.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use vltava_host::task;
-use vltava_types::Offset;
+use vltava_protocol::batch::BatchBuilder;
+use vltava_storage::{LogCheckpoint, PartitionName};
+use vltava_types::{BrokerId, Offset, TimestampMs};
 
-use super::cluster::{Cluster, partition_of, produce, read_all, until};
+use super::cluster::{Cluster, append, batch, partition_of, produce, read_all, until};
 use super::disks::hang_disk_of;
+use super::shutdown::hold;
+use crate::partition::Acks;
 
 /// More than the runtime has workers.
 const WAITING_PRODUCERS: usize = 8;
@@ -60,4 +64,38 @@ async fn produce_and_fetch_continue_while_another_directory_stalls() {
     for producer in producers {
         assert!(producer.await.expect("the task ends").is_ok());
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_truncation_does_not_hold_up_the_other_partitions_of_its_stream() {
+    let mut cluster = Cluster::start(3, &["vltava.durability=page-cache", "num.replica.fetchers=1"]).await;
+    let diverged = partition_of(cluster.create_topic("diverged", &[&[1, 2, 3]], &[]));
+    let other = partition_of(cluster.create_topic("other", &[&[2, 3]], &[]));
+    for id in [diverged, other] {
+        produce(&cluster.leader(id).await, &["a"]).await.expect("all are in sync");
+    }
+    // Only broker 3 has this record, as if the leader had failed before sending it to broker 2.
+    let (ahead, epoch) = (cluster.replica(3, diverged).await, cluster.image_of(diverged).leader_epoch);
+    cluster.kill(1).await;
+    let mut lost = BatchBuilder::new().base_offset(Offset(1)).leader_epoch(epoch);
+    lost.append(TimestampMs(1), None, Some(b"lost"), &[]);
+    ahead.on_leader_records(epoch, &lost.build(), Offset(1), Offset(0), false).expect("appended");
+
+    // A truncation waits for the lock of this checkpoint file.
+    let disk = ahead.disk();
+    let (before, _) = ahead.offsets_to_checkpoint(&disk).expect("the replica has a log");
+    let lock = hold(move |wait| {
+        let offsets = std::iter::once_with(wait).filter_map(|()| None::<(PartitionName, LogCheckpoint)>);
+        disk.log_dir.checkpoint_high_watermarks(offsets).expect("nothing is written");
+    })
+    .await;
+    cluster.quorum.fence(BrokerId(1));
+    until("the truncation has begun", || before.is_stale()).await;
+
+    let follower = cluster.replica(3, other).await;
+    append(&cluster.leader(other).await, Acks::Leader, &batch(&["b"])).expect("this broker leads");
+    until("the other partition is replicated", || follower.log_end_offset() == Offset(2)).await;
+    drop(lock);
+    produce(&cluster.leader(diverged).await, &["c"]).await.expect("both are in sync");
+    cluster.until_equal(diverged, &["a", "c"]).await;
 }
