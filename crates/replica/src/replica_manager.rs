@@ -534,6 +534,12 @@ impl ReplicaManager {
         self.fetchers.stop();
         self.closer.close_all().await
     }
+
+    /// A number that grows while [`ReplicaManager::shut_down`] makes progress.
+    #[must_use]
+    pub fn shutdown_steps(&self) -> u64 {
+        self.closer.steps()
+    }
 }
 
 impl ReplicaHandler for ReplicaManager {

@@ -7,6 +7,7 @@ pub(crate) mod lock;
 pub(crate) mod names;
 pub(crate) mod pacer;
 pub(crate) mod partition_name;
+pub(crate) mod staged;
 pub(crate) mod tail;
 
 use std::path::Path;

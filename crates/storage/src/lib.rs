@@ -54,6 +54,7 @@ pub use log::recovery::RecoveryReport;
 pub use log::region::{FileRegion, WarmRead};
 pub use log::retention::{DeletedFile, DeletedSegments};
 pub use log::scrub::SegmentScrub;
+pub use log::snapshots::PendingSnapshot;
 pub use log::{Appended, Flush, Log, LogOptions, RecoveryCheckpoint, RecoveryPoints};
 #[cfg(vltava_sim)]
 pub use log_dir::flusher::EARLY_COMMITS;

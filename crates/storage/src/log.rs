@@ -3,6 +3,7 @@
 mod append;
 mod checksums;
 pub(crate) mod cleaner;
+mod closing;
 pub(crate) mod config;
 pub(crate) mod deletion_guard;
 mod epochs;
@@ -16,6 +17,7 @@ pub(crate) mod region;
 pub(crate) mod retention;
 pub(crate) mod scrub;
 pub(crate) mod segment_list;
+pub(crate) mod snapshots;
 pub(crate) mod truncation;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,14 +33,14 @@ use vltava_types::{LeaderEpoch, Offset, TimestampMs, TopicId};
 
 use crate::error::AtPath;
 use crate::file::lazy_file::LazyFile;
-use crate::file::names::{SNAPSHOT_SUFFIX, file_path};
 use crate::segment::transaction_index::{TransactionIndexFiles, entries_of};
 use crate::segment::{Segment, SegmentEnd};
 use crate::state::epoch_checkpoint::EpochCheckpoint;
+use crate::state::partition_metadata;
 use crate::state::start_epochs::StartEpoch;
-use crate::state::{partition_metadata, producer_snapshot};
 use crate::{LoadProgress, LogConfig, LogReader, OffsetCheckpoint, PartitionName, SegmentInfo, StorageError};
 use deletion_guard::DeletionGuard;
+use snapshots::CapturedProducers;
 
 pub use append::Appended;
 pub use flush::{Flush, RecoveryCheckpoint};
@@ -52,7 +54,7 @@ pub struct LogOptions {
     pub log_start_offset: Offset,
     /// From `recovery-point-offset-checkpoint`: everything below was flushed.
     pub recovery_point: Offset,
-    /// From `replication-offset-checkpoint`. Used only to detect that committed records are missing.
+    /// From `replication-offset-checkpoint`. Shows whether committed records are missing, and which snapshots to keep.
     pub high_watermark: Offset,
     /// All logs were flushed before the process ended: nothing needs to be scanned.
     pub clean_shutdown: bool,
@@ -145,8 +147,12 @@ pub struct Log {
 }
 
 /// What only the writer needs to know about the last segment.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(crate) struct ActiveSegment {
+    /// The bytes after the newest producer snapshot.
+    pub bytes_since_snapshot: u64,
+    /// See [`Log::capture_producers`]. A roll or a truncation discards it.
+    pub captured: Option<CapturedProducers>,
     pub bytes_since_index_entry: u64,
     /// The largest timestamp of its first batch, from which `segment.ms` counts.
     pub first_timestamp: Option<i64>,
@@ -430,22 +436,6 @@ impl Log {
         self.write_segment_list()
     }
 
-    /// Writes a producer snapshot at the log end offset. The next flush makes it durable.
-    pub(crate) fn take_snapshot(&mut self) -> Result<(), StorageError> {
-        self.write_transaction_indexes()?;
-        let path = file_path(&self.directory, self.log_end_offset, SNAPSHOT_SUFFIX);
-        self.unflushed.retain(|unflushed| unflushed.file.path() != path);
-        if let Err(error) = producer_snapshot::write(&path, &self.producers) {
-            self.snapshots.remove(&self.log_end_offset);
-            return Err(error);
-        }
-        self.snapshots.insert(self.log_end_offset);
-        self.directory_version += 1;
-        let file = Arc::new(LazyFile::open_and_keep(path)?);
-        self.unflushed.push(UnflushedFile { file, version: self.directory_version });
-        Ok(())
-    }
-
     pub(crate) fn write_transaction_indexes(&mut self) -> Result<(), StorageError> {
         self.transaction_indexes.write(&self.directory, &entries_of(&self.segments))
     }
@@ -501,7 +491,14 @@ fn roll_back(segment: &Segment, end: &SegmentEnd, error: StorageError) -> Storag
 impl ActiveSegment {
     pub fn new(config: &LogConfig) -> Self {
         let jitter = if config.segment_jitter_ms > 0 { vltava_host::random::u64() } else { 0 };
-        Self { bytes_since_index_entry: 0, first_timestamp: None, opened: Instant::now(), jitter }
+        Self {
+            bytes_since_snapshot: 0,
+            captured: None,
+            bytes_since_index_entry: 0,
+            first_timestamp: None,
+            opened: Instant::now(),
+            jitter,
+        }
     }
 
     /// The age that `segment.ms` limits, when a batch with this largest timestamp arrives. `None` while it is empty.

@@ -2,6 +2,7 @@
 
 mod adoption;
 mod checkpoints;
+mod closing;
 mod creation;
 mod entries;
 pub(crate) mod flusher;

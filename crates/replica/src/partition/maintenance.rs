@@ -8,7 +8,7 @@ use vltava_storage::{Flush, Flushable, Log, LogCheckpoint, RecoveryCheckpoint, S
 use vltava_types::{Offset, TimestampMs};
 
 use super::status::Event;
-use super::{Partition, ReplicaOffline, Role, State};
+use super::{Partition, Role, State};
 use crate::cluster_clock::{ClusterClock, NOTHING_EXPIRED};
 use crate::disk::Disk;
 
@@ -151,6 +151,30 @@ impl Partition {
         self.checkpointed_log(disk, &self.state.lock())?.recovery_checkpoint()
     }
 
+    /// See [`Log::snapshot_backlog`]. Zero unless the log is on `disk`.
+    pub(crate) fn snapshot_backlog(&self, disk: &Arc<Disk>) -> u64 {
+        self.checkpointed_log(disk, &self.state.lock()).map_or(0, Log::snapshot_backlog)
+    }
+
+    /// See [`Log::capture_producers`].
+    pub(crate) fn capture_producers(&self) {
+        self.state.lock().log.iter_mut().for_each(Log::capture_producers);
+    }
+
+    /// Writes the captured producer state if it is committed. The lock is not held over writes or syncs.
+    pub(crate) fn write_captured_producers(&self, disk: &Arc<Disk>) -> Result<(), StorageError> {
+        let mut state = self.state.lock();
+        let (is_here, high_watermark) =
+            (self.checkpointed_log(disk, &state).is_some(), state.role.offsets().high_watermark);
+        let mut next = state.log.as_mut().filter(|_| is_here).and_then(|log| log.begin_snapshot(high_watermark));
+        drop(state);
+        while let Some(pending) = next {
+            let Some(pending) = pending.run(disk.log_dir.pacer())? else { break };
+            next = self.state.lock().log.as_mut().map_or(Ok(None), |log| log.advance_snapshot(pending))?;
+        }
+        Ok(())
+    }
+
     /// The log, if it is on `disk` and not corrupt. A corrupt log keeps its old checkpoints, because offsets beyond its
     /// records may be the only sign of the loss at the next start. They change again once the log is reset or served as
     /// the last copy.
@@ -186,15 +210,9 @@ impl Partition {
         log
     }
 
-    /// Flushes and closes the log, for a clean shutdown. Returns what [`Partition::recovery_checkpoint`] would.
-    pub(crate) fn close(&self) -> Result<Option<RecoveryCheckpoint>, ReplicaOffline> {
-        let mut log = self.take_log().ok_or(ReplicaOffline)?;
-        log.close().map_err(|error| {
-            self.disk.read().on_error(&error);
-            tracing::error!(partition = %self.name, %error, "closing the log failed");
-            ReplicaOffline
-        })?;
-        Ok(log.recovery_checkpoint().filter(|_| !self.status().is_corrupt()))
+    /// Takes the log for a clean shutdown. Also returns whether its recovery point may be checkpointed.
+    pub(crate) fn take_log_to_close(&self) -> Option<(Log, bool)> {
+        self.take_log().map(|log| (log, !self.status().is_corrupt()))
     }
 }
 

@@ -10,6 +10,7 @@ pub(super) mod maintenance;
 pub(super) mod progress;
 pub(super) mod repair;
 pub(super) mod scrub;
+mod snapshots;
 pub(super) mod tasks;
 
 use std::future::{Ready, ready};
@@ -108,6 +109,9 @@ impl Jobs {
             });
         let checkpoints =
             every(job("checkpoints"), checkpoint_interval, checkpointer, |it| blocking(move || it.checkpoint_logs()));
+        let snapshots = every(job("producer-snapshots"), snapshots::INTERVAL, checkpointer, |it| {
+            blocking(move || it.snapshot_producers())
+        });
         let complete_logs = every(job("complete-logs"), MARK_COMPLETE_INTERVAL, checkpointer, |it| {
             blocking(move || it.mark_in_sync_logs_complete())
         });
@@ -147,6 +151,7 @@ impl Jobs {
             spawn(LogCleaner::run(Arc::downgrade(cleaner), job("compaction"))),
             spawn(high_watermarks),
             spawn(checkpoints),
+            spawn(snapshots),
             spawn(complete_logs),
             spawn(TopicRecorder::run(Arc::downgrade(&self.recorder))),
             spawn(set_aside),

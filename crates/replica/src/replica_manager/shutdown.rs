@@ -1,18 +1,17 @@
 //! Closes all logs at shutdown, in an order that is safe if the process crashes between any two steps.
 //!
-//! 1. Every log is flushed and closed.
+//! 1. Every log is flushed and closed. The logs of a directory share their syncs.
 //! 2. Each directory's checkpoints are written, with the recovery points of the closed logs.
 //! 3. A directory gets its clean-shutdown marker if all its logs closed and its checkpoints were written. Without the
 //!    marker the next start recovers the logs, and the broker registers as after an unclean shutdown.
 //! 4. The logs that were queued for deletion are deleted. After a crash here, the next start finds them unclaimed.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use vltava_host::task;
-use vltava_storage::{Log, PartitionName, RecoveryCheckpoint};
-use vltava_types::{BrokerEpoch, DirectoryId};
+use vltava_storage::{LoadedLog, Log, LogDir, PartitionName, StorageError};
+use vltava_types::BrokerEpoch;
 
 use super::disks::log_dirs::{LogDirs, report_to_disk};
 use super::hosted_partitions::HostedPartitions;
@@ -21,10 +20,7 @@ use super::images::log_remover::{LogRemover, UnwantedLog};
 use super::jobs::checkpoints::{Checkpointer, DiskOffsets};
 use super::local_broker::LocalBroker;
 use super::startup::unclaimed::Disposal;
-use crate::partition::{Partition, ReplicaOffline};
-
-/// How many logs are closed concurrently.
-const CLOSE_THREADS: usize = 4;
+use crate::disk::Disk;
 
 pub(super) struct LogCloser {
     broker: Arc<LocalBroker>,
@@ -34,14 +30,24 @@ pub(super) struct LogCloser {
     opener: Arc<LogOpener>,
     remover: Arc<LogRemover>,
     checkpointer: Arc<Checkpointer>,
+    steps: AtomicU64,
 }
 
-/// The result of closing one log.
-struct ClosedLog {
+/// The logs of one directory, taken out of service.
+struct DirectoryLogs {
+    disk: Arc<Disk>,
+    offsets: DiskOffsets,
+    kept: Vec<KeptLog>,
+    unwanted: Vec<UnwantedLog>,
+    /// A hosted partition has no log to close.
+    lacks_log: bool,
+}
+
+struct KeptLog {
     partition: PartitionName,
-    log_dir: DirectoryId,
-    /// The recovery point, if it should be checkpointed.
-    outcome: Result<Option<RecoveryCheckpoint>, ReplicaOffline>,
+    log: Log,
+    /// If the disk has lost records, the old recovery point may be the only evidence, so it is not overwritten.
+    is_intact: bool,
 }
 
 impl LogCloser {
@@ -62,36 +68,45 @@ impl LogCloser {
             opener: Arc::clone(opener),
             remover: Arc::clone(remover),
             checkpointer: Arc::clone(checkpointer),
+            steps: AtomicU64::new(0),
         })
+    }
+
+    /// A number that grows while [`LogCloser::close_all`] makes progress.
+    pub fn steps(&self) -> u64 {
+        self.steps.load(Ordering::Relaxed)
     }
 
     /// Returns whether every directory got its clean-shutdown marker. The image task must have stopped.
     pub async fn close_all(self: &Arc<Self>) -> bool {
         let closer = Arc::clone(self);
-        let (mut closed, to_delete, offsets) = task::blocking(move || {
-            let (closed, to_delete) = closer.close_unhosted_logs();
+        let directories = task::blocking(move || {
             closer.mark_unreplicated_tails();
-            closer.checkpointer.checkpoint_logs();
-            closer.checkpointer.mark_in_sync_logs_complete();
-            (closed, to_delete, closer.final_offsets())
+            closer.checkpointer.checkpoint_before_closing();
+            closer.take_logs()
         })
         .await;
-        // Closing a log mostly waits for the disk, which can flush several at a time.
-        let close = |partition: Arc<Partition>| {
-            let outcome = partition.close();
-            // The directory is read after closing, because a move may have completed just before.
-            let log_dir = partition.disk().log_dir.directory_id();
-            ClosedLog { partition: partition.name().clone(), log_dir, outcome }
+        let closer = Arc::clone(self);
+        let close = move |mut logs: DirectoryLogs| {
+            let is_clean = closer.close_directory(&mut logs).inspect_err(|error| logs.disk.on_error(error));
+            closer.on_progress();
+            (is_clean.unwrap_or(false), logs.unwanted)
         };
-        closed.extend(task::blocking_each(CLOSE_THREADS, self.partitions.all(), close).await);
+        let closed = task::blocking_each(directories.len(), directories, close).await;
+        let is_clean = closed.iter().all(|(is_clean, _)| *is_clean);
         let closer = Arc::clone(self);
         task::blocking(move || {
-            let is_clean = closer.write_checkpoints_and_markers(closed, offsets);
             closer.opener.recorder().record();
-            closer.remover.delete_all(to_delete);
-            is_clean
+            // The next start would otherwise set each of them aside.
+            let unwanted = closed.into_iter().flat_map(|(_, unwanted)| unwanted);
+            closer.remover.delete_all(unwanted.filter(|unwanted| unwanted.disposal == Disposal::Delete).collect());
         })
-        .await
+        .await;
+        is_clean
+    }
+
+    fn on_progress(&self) {
+        self.steps.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Without a controlled shutdown, no controller knows that a successor may lack this broker's `acks=1` records.
@@ -105,74 +120,67 @@ impl LogCloser {
         }
     }
 
-    /// Closes the logs that no image has claimed and those that are queued for removal. Also returns the logs to
-    /// delete, each of which the next start would otherwise set aside.
-    fn close_unhosted_logs(&self) -> (Vec<ClosedLog>, Vec<UnwantedLog>) {
-        let mut closed = vec![];
-        for mut found in self.opener.close().into_values() {
-            // If the disk has lost records, the old recovery point may be the only evidence, so it is not overwritten.
-            let is_intact = found.recovery.lost_below.is_none() && found.recovery.hole_from.is_none();
-            let closing = close(&found.partition, &mut found.log);
-            let outcome = closing.map(|()| found.log.recovery_checkpoint().filter(|_| is_intact));
-            closed.push(ClosedLog { partition: found.partition, log_dir: found.log_dir.directory_id(), outcome });
+    /// Takes the hosted logs, those that no image has claimed, and those that are queued for removal.
+    fn take_logs(&self) -> Vec<DirectoryLogs> {
+        let (partitions, disks) = (self.partitions.all(), self.log_dirs.disks());
+        let mut directories = Vec::from_iter(disks.iter().map(|disk| DirectoryLogs {
+            disk: Arc::clone(disk),
+            offsets: DiskOffsets::of(&partitions, disk),
+            kept: vec![],
+            unwanted: vec![],
+            lacks_log: false,
+        }));
+        let index_of = |log_dir: &Arc<LogDir>| {
+            disks.iter().position(|disk| Arc::ptr_eq(&disk.log_dir, log_dir)).expect("every log is on one of the disks")
+        };
+        for LoadedLog { partition, log, recovery, log_dir, .. } in self.opener.close().into_values() {
+            let is_intact = recovery.lost_below.is_none() && recovery.hole_from.is_none();
+            directories[index_of(&log_dir)].kept.push(KeptLog { partition, log, is_intact });
         }
-        let mut unwanted = self.remover.take_all();
-        for UnwantedLog { partition, log, disk, .. } in &mut unwanted {
-            let outcome = close(partition, log).map(|()| None);
-            closed.push(ClosedLog { partition: partition.clone(), log_dir: disk.log_dir.directory_id(), outcome });
+        for unwanted in self.remover.take_all() {
+            directories[index_of(&unwanted.disk.log_dir)].unwanted.push(unwanted);
         }
-        unwanted.retain(|unwanted| unwanted.disposal == Disposal::Delete);
-        (closed, unwanted)
+        for partition in partitions {
+            let taken = partition.take_log_to_close();
+            // The directory is read afterwards, because a move may have completed just before.
+            let logs = &mut directories[index_of(&partition.disk().log_dir)];
+            match taken {
+                Some((log, is_intact)) => {
+                    logs.kept.push(KeptLog { partition: partition.name().clone(), log, is_intact })
+                }
+                None => logs.lacks_log = true,
+            }
+            self.on_progress();
+        }
+        directories
     }
 
-    /// The offsets of each disk, read while the logs are still open.
-    fn final_offsets(&self) -> Vec<DiskOffsets> {
-        let partitions = self.partitions.all();
-        self.log_dirs.disks().iter().map(|disk| DiskOffsets::of(&partitions, disk)).collect()
-    }
-
-    /// Returns whether every directory got its marker.
-    fn write_checkpoints_and_markers(&self, closed: Vec<ClosedLog>, offsets: Vec<DiskOffsets>) -> bool {
-        let mut with_unclosed_logs = BTreeSet::new();
-        let mut recovery_points: BTreeMap<DirectoryId, BTreeMap<PartitionName, RecoveryCheckpoint>> = BTreeMap::new();
-        for ClosedLog { partition, log_dir, outcome } in closed {
-            match outcome {
-                Ok(recovery_point) => {
-                    let of_log_dir = recovery_points.entry(log_dir).or_default();
-                    of_log_dir.extend(recovery_point.map(|recovery_point| (partition, recovery_point)));
-                }
-                Err(ReplicaOffline) => {
-                    with_unclosed_logs.insert(log_dir);
-                }
+    /// Steps 1 to 3. Returns whether the directory got its marker.
+    fn close_directory(&self, logs: &mut DirectoryLogs) -> Result<bool, StorageError> {
+        let DirectoryLogs { disk, offsets, kept, unwanted, lacks_log } = logs;
+        let log_dir = &disk.log_dir;
+        let all =
+            kept.iter_mut().map(|kept| &mut kept.log).chain(unwanted.iter_mut().map(|unwanted| &mut unwanted.log));
+        let outcomes = log_dir.close_logs(all, &|| self.on_progress())?;
+        let names = kept.iter().map(|kept| &kept.partition).chain(unwanted.iter().map(|unwanted| &unwanted.partition));
+        for (partition, outcome) in names.zip(&outcomes) {
+            if let Err(error) = outcome {
+                disk.on_error(error);
+                tracing::error!(%partition, %error, "closing the log failed");
             }
         }
-        let mut is_clean = true;
-        for (disk, DiskOffsets { high_watermarks, log_starts }) in self.log_dirs.disks().iter().zip(offsets) {
-            let log_dir = &disk.log_dir;
-            let recovery_points = recovery_points.remove(&log_dir.directory_id()).unwrap_or_default();
-            let written = log_dir
-                .checkpoint_recovery_points(recovery_points)
-                .and_then(|()| log_dir.checkpoint_high_watermarks(high_watermarks))
-                .and_then(|()| log_dir.checkpoint_log_start_offsets(log_starts));
-            report_to_disk(disk, &written);
-            // If this run never registered, the previous run is still the last one that wrote anything.
-            let epoch = self.broker.epoch().max(self.previous_broker_epoch);
-            let has_failed = disk.has_failed.load(Ordering::Acquire);
-            let may_mark = !with_unclosed_logs.contains(&log_dir.directory_id()) && written.is_ok() && !has_failed;
-            let marked = may_mark && epoch != BrokerEpoch::NONE && {
-                let marked = log_dir.write_clean_shutdown_marker(epoch);
-                report_to_disk(disk, &marked);
-                marked.is_ok()
-            };
-            is_clean &= marked;
+        let closed = kept.drain(..).zip(&outcomes).filter(|(kept, outcome)| kept.is_intact && outcome.is_ok());
+        let recovery_points = closed.filter_map(|(kept, _)| Some((kept.partition, kept.log.recovery_checkpoint()?)));
+        log_dir.checkpoint_recovery_points(recovery_points.collect())?;
+        log_dir.checkpoint_high_watermarks(offsets.high_watermarks.drain(..))?;
+        log_dir.checkpoint_log_start_offsets(offsets.log_starts.drain(..))?;
+        self.on_progress();
+        // If this run never registered, the previous run is still the last one that wrote anything.
+        let epoch = self.broker.epoch().max(self.previous_broker_epoch);
+        let are_all_closed = !*lacks_log && outcomes.iter().all(Result::is_ok);
+        if !are_all_closed || disk.has_failed.load(Ordering::Acquire) || epoch == BrokerEpoch::NONE {
+            return Ok(false);
         }
-        is_clean
+        log_dir.write_clean_shutdown_marker(epoch).map(|()| true)
     }
-}
-
-fn close(partition: &PartitionName, log: &mut Log) -> Result<(), ReplicaOffline> {
-    log.close().map_err(|error| {
-        tracing::error!(%partition, %error, "closing the log failed");
-        ReplicaOffline
-    })
 }

@@ -180,6 +180,7 @@ impl Log {
             self.journal_tail.on_written(run.len());
         }
         active.set_size(segment_position + run.len() as u64);
+        self.active.bytes_since_snapshot += run.len() as u64;
         self.log_end_offset = end_offset;
         self.last_checksum = checksum_of(last);
         self.epochs_version += u64::from(std::mem::take(&mut self.has_empty_epoch));

@@ -9,7 +9,7 @@ use vltava_types::Offset;
 
 use super::Log;
 use super::deletion_guard::DeletionGuard;
-use crate::error::{AtPath, ignore_if_full};
+use crate::error::AtPath;
 use crate::file::lazy_file::LazyFile;
 use crate::file::pacer::{LOGS_PER_STEP, SYNC_BYTES};
 use crate::journal::JournalAppend;
@@ -234,27 +234,6 @@ impl Log {
             flush.run()?;
             self.end_flush(&flush);
         }
-        Ok(())
-    }
-
-    /// Prepares a clean shutdown: flushes everything, with the snapshot and index entries that make the next start
-    /// fast.
-    pub fn close(&mut self) -> Result<(), StorageError> {
-        if self.is_closed_cleanly && self.begin_flush().is_none() {
-            return Ok(());
-        }
-        self.checkpointed_last_epoch = None;
-        // These writes only speed up the next start, so they are skipped if the disk is full.
-        ignore_if_full(self.take_snapshot())?;
-        let active = Arc::clone(self.active_segment());
-        ignore_if_full(active.handles().map(drop))?;
-        ignore_if_full(active.complete_time_index())?;
-        for index in active.indexes() {
-            ignore_if_full(index.sync_data())?;
-        }
-        self.write_buffered()?;
-        self.flush()?;
-        self.is_closed_cleanly = true;
         Ok(())
     }
 }

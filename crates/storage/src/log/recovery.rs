@@ -55,6 +55,7 @@ use vltava_types::{Offset, TopicId};
 use super::cleaner::finish_interrupted_swaps;
 use super::deletion_guard::DeletionGuard;
 use super::segment_list;
+use super::snapshots::remove_replaced;
 use super::truncation::{has_corruption_marker, write_corruption_marker};
 use crate::error::{AtPath, ignore_if_full, none_if_corrupt};
 use crate::file::lazy_file::LazyFile;
@@ -72,7 +73,6 @@ use crate::{LoadProgress, Log, LogConfig, LogOptions, StorageError};
 
 use epochs::{EPOCHS_CHECKPOINTED, EPOCHS_FOUND, truncate_checkpointed_epochs};
 pub(crate) use producers::load_producers;
-use producers::remove_stray_snapshots;
 use transactions::load_aborted;
 
 /// What opening a log found and did.
@@ -184,13 +184,14 @@ impl Log {
         } else if report.is_hole_known {
             report.hole_from = Some(log_start_offset);
         }
-        remove_stray_snapshots(directory, &mut snapshots, &segments)?;
+        remove_replaced(directory, &mut snapshots, &segments, options.high_watermark)?;
         let is_empty = segments.len() == 1 && segments[0].size() == 0;
         let has_snapshot = snapshots.last() == Some(&log_end_offset);
         let is_closed_cleanly =
             is_empty || (options.clean_shutdown && has_snapshot && report == RecoveryReport::default());
 
         let active = ActiveSegment {
+            bytes_since_snapshot: loaded.replayed_bytes,
             bytes_since_index_entry,
             first_timestamp: none_if_corrupt(active.first_timestamp())?,
             ..ActiveSegment::new(&config)

@@ -105,7 +105,7 @@ impl Log {
         let segment = Arc::clone(&self.segments[0]);
         Segment::prepare_unlink(&self.segments[..1])?;
         self.rename_deleted(&segment, now)?;
-        self.rename_deleted_snapshot(segment.base_offset, now)?;
+        self.rename_deleted_snapshots_below(self.segments[1].base_offset, now)?;
         Arc::make_mut(&mut self.segments).remove(0);
         if !segment.aborted.read().is_empty() {
             // The segment must not come back after a crash without its index.
@@ -201,6 +201,13 @@ impl Log {
     pub(crate) fn rename_deleted_snapshot(&mut self, offset: Offset, now: TimestampMs) -> Result<(), StorageError> {
         if self.snapshots.remove(&offset) {
             self.rename_deleted_file(&file_path(&self.directory, offset, SNAPSHOT_SUFFIX), now)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn rename_deleted_snapshots_below(&mut self, end: Offset, now: TimestampMs) -> Result<(), StorageError> {
+        while let Some(&offset) = self.snapshots.range(..end).next() {
+            self.rename_deleted_snapshot(offset, now)?;
         }
         Ok(())
     }

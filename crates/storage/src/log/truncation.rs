@@ -96,6 +96,7 @@ impl Log {
         self.producers = loaded.producers;
         self.finish_truncation(index, position, new_end, loaded.corrupt_from, &directory)
             .map_err(StorageError::into_disk_failure)?;
+        self.active.bytes_since_snapshot = loaded.replayed_bytes;
         Ok(new_end)
     }
 

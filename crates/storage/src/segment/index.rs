@@ -119,8 +119,14 @@ impl OffsetIndex {
     /// Whether the entries increase strictly and stay within a segment of this size. Position 0 is invalid, because the
     /// first batch has no entry. A file contains such zeros if its length reached the disk but its data did not.
     pub fn is_sane(&self, segment_size: u64) -> Result<bool, StorageError> {
+        self.is_sane_from(i64::MIN, segment_size)
+    }
+
+    /// [`OffsetIndex::is_sane`] for the entries from shortly before `offset` on.
+    pub fn is_sane_from(&self, offset: i64, segment_size: u64) -> Result<bool, StorageError> {
+        let first = self.file.shortly_before_last(|bytes| self.decode(bytes).offset <= offset)?;
         let mut previous = None;
-        self.file.all(|bytes| {
+        self.file.all(first, |bytes| {
             let entry = self.decode(bytes);
             let sane = entry.offset >= self.base_offset
                 && (1..segment_size).contains(&u64::from(entry.position))
@@ -224,8 +230,14 @@ impl TimeIndex {
 
     /// Whether entries increase strictly, and none is all zeros, as in [`OffsetIndex::is_sane`].
     pub fn is_sane(&self) -> Result<bool, StorageError> {
+        self.is_sane_from(i64::MIN)
+    }
+
+    /// [`TimeIndex::is_sane`] for the entries from shortly before `offset` on.
+    pub fn is_sane_from(&self, offset: i64) -> Result<bool, StorageError> {
+        let first = self.file.shortly_before_last(|bytes| self.decode(bytes).offset <= offset)?;
         let mut previous = None;
-        self.file.all(|bytes| {
+        self.file.all(first, |bytes| {
             let entry = self.decode(bytes);
             let sane = entry.offset >= self.base_offset
                 && bytes != [0; 12]
@@ -344,12 +356,18 @@ impl<const WIDTH: usize> IndexFile<WIDTH> {
         Ok(found)
     }
 
-    /// Whether `predicate` holds for all entries, in order.
-    fn all(&self, mut predicate: impl FnMut([u8; WIDTH]) -> bool) -> Result<bool, StorageError> {
+    /// The number of an entry about a page before that of [`IndexFile::last_where`].
+    fn shortly_before_last(&self, predicate: impl Fn([u8; WIDTH]) -> bool) -> Result<u64, StorageError> {
+        const MARGIN_ENTRIES: u64 = if cfg!(vltava_sim) { 8 } else { 512 };
+        Ok(self.last_where(predicate)?.map_or(0, |(index, _)| index.saturating_sub(MARGIN_ENTRIES)))
+    }
+
+    /// Whether `predicate` holds for all entries from number `first` on, in order.
+    fn all(&self, first: u64, mut predicate: impl FnMut([u8; WIDTH]) -> bool) -> Result<bool, StorageError> {
         const ENTRIES_AT_ONCE: usize = 8192;
         let mut file = self.file.reader();
         let mut buffer = Vec::new();
-        let mut next = 0;
+        let mut next = first;
         while next < self.len() {
             let count = usize::try_from(self.len() - next).map_or(ENTRIES_AT_ONCE, |left| left.min(ENTRIES_AT_ONCE));
             buffer.resize(count * WIDTH, 0);

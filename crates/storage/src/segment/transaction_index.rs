@@ -25,8 +25,10 @@ use vltava_types::{Offset, ProducerId};
 
 use crate::StorageError;
 use crate::error::AtPath;
+use crate::file::lazy_file::LazyFile;
 use crate::file::names::file_path;
 use crate::file::remove_if_present;
+use crate::file::staged::{StagedFile, Stager};
 use crate::segment::Segment;
 
 pub(crate) const TRANSACTION_INDEX_SUFFIX: &str = "txnindex";
@@ -51,11 +53,28 @@ pub struct AbortedTransaction {
 pub(crate) type Entries = BTreeMap<Offset, Vec<AbortedTransaction>>;
 
 /// The on-disk state of one log's transaction indexes.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct TransactionIndexFiles {
     checksums: BTreeMap<Offset, u32>,
-    /// The checksums file does not list `checksums`.
+    /// The checksums file does not list `checksums`, or may not after a crash.
     is_inconsistent: bool,
+    /// Counts the calls of [`TransactionIndexFiles::write`], which invalidate [`StagedIndexes`].
+    version: u64,
+}
+
+/// The indexes that differ from those on disk, and the checksums file that goes with them.
+#[derive(Debug)]
+pub(crate) struct StagedIndexes {
+    changed: BTreeMap<Offset, StagedFile>,
+    checksums: BTreeMap<Offset, u32>,
+    listing: StagedFile,
+}
+
+impl StagedIndexes {
+    /// The files to sync before [`TransactionIndexFiles::install`].
+    pub fn paths(&self) -> impl Iterator<Item = &Path> {
+        self.changed.values().chain([&self.listing]).map(StagedFile::path)
+    }
 }
 
 impl TransactionIndexFiles {
@@ -77,7 +96,7 @@ impl TransactionIndexFiles {
             Err(error) if error.kind() == ErrorKind::NotFound => vec![],
             read => read.at(&path)?,
         };
-        files.is_inconsistent = listed != files.listing().as_bytes();
+        files.is_inconsistent = listed != listing(&files.checksums).as_bytes();
         let entries = (!files.is_inconsistent).then_some(entries);
         Ok((files, entries))
     }
@@ -85,38 +104,72 @@ impl TransactionIndexFiles {
     /// Lists the indexes of an imported log with their checksums, so that recovery trusts them. It does not sync.
     pub fn adopt(directory: &Path, base_offsets: &BTreeSet<Offset>) -> Result<(), StorageError> {
         let (files, path) = (Self::read(directory, base_offsets)?.0, directory.join(CHECKSUMS_FILE));
-        if files.is_inconsistent { fs::write(&path, files.listing()).at_or_full(&path) } else { Ok(()) }
+        if files.is_inconsistent { fs::write(&path, listing(&files.checksums)).at_or_full(&path) } else { Ok(()) }
     }
 
     /// Makes the files hold exactly these entries, and touches only those that differ. Durable on return.
     pub fn write(&mut self, directory: &Path, entries: &Entries) -> Result<(), StorageError> {
-        let path_of = |base_offset| file_path(directory, base_offset, TRANSACTION_INDEX_SUFFIX);
-        for (base_offset, entries) in entries.iter().filter(|(_, entries)| !entries.is_empty()) {
-            let (path, bytes) = (path_of(*base_offset), encode(entries));
-            let checksum = crc32c::crc32c(&bytes);
-            if self.checksums.get(base_offset) != Some(&checksum) {
-                self.is_inconsistent = true;
-                fs::write_atomically(&path, &bytes).at_or_full(&path)?;
-                self.checksums.insert(*base_offset, checksum);
-            }
-        }
-        let is_obsolete = |base_offset: &Offset| entries.get(base_offset).is_none_or(Vec::is_empty);
-        for base_offset in self.checksums.keys().copied().filter(is_obsolete).collect::<Vec<_>>() {
-            self.is_inconsistent = true;
-            remove_if_present(&path_of(base_offset))?;
-            self.checksums.remove(&base_offset);
-        }
-        if self.is_inconsistent {
-            let path = directory.join(CHECKSUMS_FILE);
-            fs::write_atomically(&path, self.listing().as_bytes()).at_or_full(&path)?;
-            self.is_inconsistent = false;
-        }
+        self.version += 1;
+        let Some(staged) = self.stage(directory, entries, Stager::Owner)? else { return Ok(()) };
+        let opened = fs::Directory::open(directory).at(directory)?;
+        staged.paths().try_for_each(|path| LazyFile::new(path.to_owned()).sync_data())?;
+        self.install(directory, staged)?;
+        opened.sync().at(directory)?;
+        self.on_directory_synced();
         Ok(())
     }
 
-    fn listing(&self) -> String {
-        self.checksums.iter().map(|(base_offset, checksum)| format!("{base_offset} {checksum:08x}\n")).collect()
+    pub const fn version(&self) -> u64 {
+        self.version
     }
+
+    /// The first step of [`TransactionIndexFiles::write`]. `None` if the files hold these entries durably.
+    pub fn stage(
+        &self,
+        directory: &Path,
+        entries: &Entries,
+        stager: Stager,
+    ) -> Result<Option<StagedIndexes>, StorageError> {
+        let (mut changed, mut checksums) = (BTreeMap::new(), BTreeMap::new());
+        for (base_offset, entries) in entries.iter().filter(|(_, entries)| !entries.is_empty()) {
+            let bytes = encode(entries);
+            let checksum = crc32c::crc32c(&bytes);
+            checksums.insert(*base_offset, checksum);
+            if self.checksums.get(base_offset) != Some(&checksum) {
+                let path = file_path(directory, *base_offset, TRANSACTION_INDEX_SUFFIX);
+                changed.insert(*base_offset, StagedFile::write(path, &bytes, stager)?);
+            }
+        }
+        if checksums == self.checksums && !self.is_inconsistent {
+            return Ok(None);
+        }
+        let listing = StagedFile::write(directory.join(CHECKSUMS_FILE), listing(&checksums).as_bytes(), stager)?;
+        Ok(Some(StagedIndexes { changed, checksums, listing }))
+    }
+
+    /// Puts synced files in place, and removes obsolete ones. The directory must be synced before the next snapshot.
+    pub fn install(&mut self, directory: &Path, staged: StagedIndexes) -> Result<(), StorageError> {
+        self.is_inconsistent = true;
+        for (base_offset, file) in staged.changed {
+            file.install()?;
+            self.checksums.insert(base_offset, staged.checksums[&base_offset]);
+        }
+        let is_obsolete = |base_offset: &Offset| !staged.checksums.contains_key(base_offset);
+        for base_offset in self.checksums.keys().copied().filter(is_obsolete).collect::<Vec<_>>() {
+            remove_if_present(&file_path(directory, base_offset, TRANSACTION_INDEX_SUFFIX))?;
+            self.checksums.remove(&base_offset);
+        }
+        staged.listing.install()
+    }
+
+    /// Records that a successful [`TransactionIndexFiles::install`] is durable.
+    pub const fn on_directory_synced(&mut self) {
+        self.is_inconsistent = false;
+    }
+}
+
+fn listing(checksums: &BTreeMap<Offset, u32>) -> String {
+    checksums.iter().map(|(base_offset, checksum)| format!("{base_offset} {checksum:08x}\n")).collect()
 }
 
 pub(crate) fn entries_of(segments: &[Arc<Segment>]) -> Entries {

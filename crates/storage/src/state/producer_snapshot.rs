@@ -6,7 +6,7 @@
 //!        coordinator_epoch: i32, current_txn_first_offset: i64
 //! ```
 //!
-//! Snapshots only shorten the replay at start-up, so they are neither flushed at once nor written atomically. A torn
+//! Snapshots only shorten the replay at start-up, so a roll neither flushes one at once nor writes it atomically. A torn
 //! snapshot fails its CRC, and recovery uses an older one.
 
 use std::path::Path;

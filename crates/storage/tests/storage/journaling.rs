@@ -311,3 +311,14 @@ fn verify_finds_no_damage_in_the_unused_or_torn_logs_of_a_batch() {
     fs::write(root.path().join("orders-0/partition.metadata"), b"").expect("written");
     assert!(verify().is_intact());
 }
+
+#[tokio::test]
+async fn appends_stay_in_the_journal_after_a_producer_snapshot() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let (log_dir, mut log) = start(root.path()).await;
+    append_and_commit(&log_dir, &mut log, 2, 0);
+    crate::snapshots::take(&mut log);
+    assert!(list(log.directory()).contains(&"00000000000000000002.snapshot".to_owned()));
+    append(&mut log, 1, 0);
+    assert!(is_journaled(&log));
+}

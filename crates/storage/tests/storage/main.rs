@@ -22,6 +22,7 @@ mod retaining;
 mod scrubbing;
 mod setting_aside;
 mod skipping;
+mod snapshots;
 mod truncating;
 
 vltava_testing::raise_open_file_limit!();

@@ -16,6 +16,7 @@ use vltava_storage::{LogCheckpoint, PartitionName, RecoveryCheckpoint};
 use vltava_types::BrokerId;
 
 use super::progress::JobProgress;
+use super::snapshots;
 use crate::disk::Disk;
 use crate::partition::{Partition, PartitionContext};
 use crate::replica_manager::disks::log_dirs::{FREE_SPACE_INTERVAL, LogDirs, report_to_disk};
@@ -89,6 +90,22 @@ impl Checkpointer {
             partition.close_unused_files();
         }
         has_succeeded
+    }
+
+    /// Takes the producer snapshots that are due.
+    pub fn snapshot_producers(&self) -> bool {
+        let partitions = self.partitions.all();
+        self.log_dirs.on_each_disk(|disk| snapshots::take_due(&partitions, disk))
+    }
+
+    /// Writes what needs open logs at a shutdown. The recovery points follow once the logs are closed, and then need no syncs
+    /// of indexes.
+    pub fn checkpoint_before_closing(&self) {
+        for disk in self.log_dirs.healthy_disks() {
+            self.checkpoint_log_starts(disk);
+        }
+        self.progress.save();
+        self.mark_in_sync_logs_complete();
     }
 
     /// Returns whether the disk's checkpoint file is up to date.

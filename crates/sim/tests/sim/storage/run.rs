@@ -13,7 +13,8 @@ use std::sync::Arc;
 use vltava_host::disk::{Faults, SimDisk};
 use vltava_host::random::Generator;
 use vltava_storage::{
-    CleaningPass, Flush, FutureLog, Log, LogConfig, LogDir, LogReader, PartitionName, SegmentScrub, StorageError,
+    CleaningPass, Flush, FutureLog, Log, LogConfig, LogDir, LogReader, PartitionName, PendingSnapshot, SegmentScrub,
+    StorageError,
 };
 use vltava_types::PartitionIndex;
 
@@ -58,6 +59,7 @@ struct TestLog {
     pass: Option<(CleaningPass, Cleaning)>,
     /// A flush in progress. It may outlive the log too.
     flush: Option<Flush>,
+    snapshot: Option<PendingSnapshot>,
     /// Open readers, each with the bytes that the log held when it was opened.
     readers: Vec<(LogReader, Vec<u8>)>,
     scrubs: Vec<SegmentScrub>,
@@ -126,6 +128,7 @@ impl Run {
             corrupt_batch: None,
             pass: None,
             flush: None,
+            snapshot: None,
             readers: vec![],
             scrubs: vec![],
             in_progress: None,
@@ -159,6 +162,10 @@ impl Run {
             let index = self.random.below(self.logs.len() as u64) as usize;
             let outcome = if self.is_journaled { self.step_with_journal(index) } else { self.step(index) };
             self.finish(outcome);
+            if self.transcript.seed % 5 < 2 {
+                let outcome = self.advance_snapshot(index);
+                self.finish(outcome);
+            }
         }
         self.note("the power fails");
         self.disk.lose_power();

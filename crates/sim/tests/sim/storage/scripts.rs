@@ -3,6 +3,7 @@
 mod completeness;
 mod journaling;
 mod setting_aside;
+mod snapshots;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +44,8 @@ pub const ALL: &[fn()] = &[
     setting_aside::a_diverged_tail_is_durable_once_it_is_set_aside,
     setting_aside::batches_after_a_cut_survive_a_power_loss,
     setting_aside::journal_entries_without_a_segment_survive_a_power_loss,
+    snapshots::a_power_loss_during_a_snapshot_or_a_close_loses_no_abort,
+    snapshots::closed_logs_survive_a_power_loss_unchanged,
     completeness::replacing_a_lost_log_keeps_other_losses_detectable,
     completeness::a_power_loss_without_the_flushed_marker_leaves_logs_possibly_incomplete,
     completeness::a_truncated_log_stays_possibly_incomplete_across_restarts,

@@ -98,6 +98,7 @@ const EXEMPTIONS: &[(&str, &str, &str)] = &[
     ("directory", "checkpoints.high_watermarks.lower(", ANOTHER_FOLLOWS),
     ("vltava-log-start-epochs.tmp", "checked_file.rs write: ", "only elections use the file"),
     ("directory", "checked_file.rs write: ", "only elections use the file"),
+    ("directory", "closing.rs sync: batch.finish()", "it flushes the drive's cache on macOS, which is not simulated"),
     ("directory", "change_features: ", ANOTHER_FOLLOWS),
     ("vltava-live-journals", "live_files.rs ", DETECTS_DAMAGE),
     ("directory", "live_files.rs ", DETECTS_DAMAGE),

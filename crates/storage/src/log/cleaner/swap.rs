@@ -110,9 +110,7 @@ impl Log {
             return Ok(());
         }
         let end_offset = self.segments[first + cleaned.sources.len()].base_offset;
-        while let Some(&offset) = self.snapshots.range(..end_offset).next() {
-            self.rename_deleted_snapshot(offset, now)?;
-        }
+        self.rename_deleted_snapshots_below(end_offset, now)?;
         fs::sync_dir(&self.directory).at(&self.directory)
     }
 

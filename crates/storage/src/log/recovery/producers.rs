@@ -23,6 +23,7 @@ pub(crate) struct LoadedProducers {
     pub producers: ProducerStates,
     /// The offset of the snapshot, or the start of the first segment.
     pub replayed_from: Offset,
+    pub replayed_bytes: u64,
     /// The transactions that the replayed markers aborted.
     pub aborted: Vec<AbortedTransaction>,
     /// The first offset that could not be replayed because of corruption.
@@ -96,6 +97,7 @@ fn replay_segment(
             return Err(segment.crc_error(&batch));
         }
         replay_stored(loaded, segment, &batch)?;
+        loaded.replayed_bytes += batch.size();
         *next_offset = batch.header.next_offset();
     }
     Ok(())
@@ -110,25 +112,5 @@ fn replay_stored(loaded: &mut LoadedProducers, segment: &Segment, batch: &Scanne
         segment.file().handle()?.read_exact_at(&mut bytes, batch.position).at(segment.path())?;
     }
     loaded.aborted.extend(replay_producer(&mut loaded.producers, &batch.header, &bytes));
-    Ok(())
-}
-
-/// Keeps the newest snapshot and those at the start of a segment, which a truncation may need.
-pub(super) fn remove_stray_snapshots(
-    directory: &Path,
-    snapshots: &mut BTreeSet<Offset>,
-    segments: &[Arc<Segment>],
-) -> Result<(), StorageError> {
-    let newest = snapshots.last().copied();
-    let stray: Vec<_> = snapshots
-        .iter()
-        .copied()
-        .filter(|offset| Some(*offset) != newest && !segments.iter().any(|segment| segment.base_offset == *offset))
-        .collect();
-    for offset in stray {
-        let path = file_path(directory, offset, SNAPSHOT_SUFFIX);
-        fs::remove_file(&path).at(&path)?;
-        snapshots.remove(&offset);
-    }
     Ok(())
 }

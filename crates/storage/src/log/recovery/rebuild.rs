@@ -91,15 +91,18 @@ impl Recovery<'_> {
         if self.clean_shutdown || self.recovery_point <= segment.base_offset || segment.base_offset < self.end_offset {
             return Ok(None);
         }
-        let is_sane = segment.offset_index.is_sane(segment.size())? && segment.time_index.is_sane()?;
-        // The two indexes are appended to together, so an empty time index has lost its entries.
-        if !is_sane || segment.time_index.last()?.is_none() {
-            return Ok(None);
-        }
         let Some(OffsetEntry { offset, position }) = segment.offset_index.floor(self.recovery_point.value() - 1)?
         else {
             return Ok(None);
         };
+        // Earlier entries were synced, and their number grows with the segment.
+        let from = offset.min(self.flushed_below.value() - 1);
+        let is_sane =
+            segment.offset_index.is_sane_from(from, segment.size())? && segment.time_index.is_sane_from(from)?;
+        // The two indexes are appended to together, so an empty time index has lost its entries.
+        if !is_sane || segment.time_index.last()?.is_none() {
+            return Ok(None);
+        }
         let mut scan = segment.scan(u64::from(position), segment.size(), Scan::LONG);
         match scan.next() {
             Ok(Some(batch)) if batch.header.last_offset() == Offset(offset) && scan.crc_is_valid(&batch)? => {

@@ -7,6 +7,7 @@ use vltava_storage::{PartitionName, ReadLimits};
 use vltava_types::{DirectoryId, PartitionIndex, TopicId, Uuid};
 
 use super::*;
+use crate::snapshots;
 
 fn append_transactional(log: &mut Log, producer_id: i64, words: &str) {
     append_with(log, words, |batch| {
@@ -246,7 +247,10 @@ proptest! {
     fn exactly_the_committed_records_are_visible(steps in prop::collection::vec((0..16, 1..4_i64), 60..120)) {
         let Fixture { directory: _directory, mut log } = fixture();
         let (mut history, mut high_watermark) = (Vec::new(), Offset(0));
+        let mut snapshot = None;
         for (day, (step, producer_id)) in (0..).zip(steps) {
+            // A snapshot is in progress during most steps.
+            snapshot = snapshots::step(&mut log, snapshot).or_else(|| snapshots::begin(&mut log));
             match step {
                 0..5 => {
                     append_transactional(&mut log, producer_id, &format!("{day}=v"));

@@ -1,4 +1,4 @@
-//! Reads, flushes and scrubs that run without the log's lock, and so overlap with later operations.
+//! Reads, flushes, snapshots and scrubs that run without the log's lock, and so overlap with later operations.
 
 use vltava_protocol::batch::batches;
 use vltava_storage::{LogReader, ReadLimits, StorageError};
@@ -7,6 +7,24 @@ use vltava_types::Offset;
 use super::{Outcome, Run};
 
 impl Run {
+    /// Takes a producer snapshot one step further.
+    pub(super) fn advance_snapshot(&mut self, index: usize) -> Outcome {
+        let test_log = &mut self.logs[index];
+        let Some(log) = &mut test_log.log else { return Ok(()) };
+        self.transcript.lines.push(format!("{}: advance a snapshot", test_log.name));
+        let pending = match test_log.snapshot.take() {
+            Some(pending) => log.advance_snapshot(pending)?,
+            None if log.snapshot_backlog() > 0 => {
+                log.capture_producers();
+                None
+            }
+            None => log.begin_snapshot(log.log_end_offset()),
+        };
+        test_log.snapshot =
+            pending.map_or(Ok(None), |pending| pending.run(self.log_dirs[test_log.dir_index].pacer()))?;
+        Ok(())
+    }
+
     /// Starts a read, a flush and a scrub, and leaves them open during the following operations.
     pub(super) fn start_concurrent_work(&mut self, index: usize) -> Outcome {
         let test_log = &mut self.logs[index];

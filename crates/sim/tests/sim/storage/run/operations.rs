@@ -227,6 +227,13 @@ impl Run {
     /// A clean shutdown and a start.
     pub(super) fn restart(&mut self) -> Outcome {
         self.note("close");
+        if self.transcript.seed.is_multiple_of(3) {
+            for (directory, log_dir) in self.log_dirs.iter().enumerate() {
+                let here = self.logs.iter_mut().filter(|test_log| test_log.dir_index == directory);
+                let outcomes = log_dir.close_logs(here.filter_map(|test_log| test_log.log.as_mut()), &|| {})?;
+                outcomes.into_iter().collect::<Outcome>()?;
+            }
+        }
         for test_log in &mut self.logs {
             if let Some(log) = &mut test_log.log {
                 log.close()?;

@@ -43,6 +43,7 @@ impl Run {
             test_log.log = None;
             test_log.pass = None;
             test_log.flush = None;
+            test_log.snapshot = None;
             test_log.future = None;
             test_log.readers.clear();
             test_log.scrubs.clear();

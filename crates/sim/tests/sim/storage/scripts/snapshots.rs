@@ -1,0 +1,110 @@
+//! Producer snapshots and transaction indexes, written in the background or while logs close together.
+
+use std::path::PathBuf;
+
+use vltava_protocol::batch::ControlKind;
+
+use super::*;
+
+type Operation = fn(&LogDir, &mut [Log]) -> Result<(), StorageError>;
+
+fn create_logs(log_dir: &LogDir, count: i32, fill: fn(&mut Log)) -> Vec<Log> {
+    let create = |index| {
+        let name = PartitionName::new("orders", PartitionIndex(index));
+        let mut log = log_dir.create(&name, TopicId::from_random([1; 16]), config()).expect("created");
+        fill(&mut log);
+        log
+    };
+    (0..count).map(create).collect()
+}
+
+fn append_aborted(log: &mut Log) {
+    let builder = |offset, sequence| {
+        let builder = BatchBuilder::new().base_offset(Offset(offset)).leader_epoch(LeaderEpoch(0));
+        builder.producer(ProducerId(1), ProducerEpoch(0), sequence).transactional()
+    };
+    let (mut data, mut marker) = (builder(0, Sequence(0)), builder(1, Sequence::NONE).control());
+    data.append(TimestampMs(1000), None, Some(&[0; 100]), &[]);
+    marker.append_control(TimestampMs(1001), ControlKind::Abort, &[0; 6]);
+    log.append_as_leader(&[data.build(), marker.build()].concat()).expect("appended");
+}
+
+fn snapshot(log_dir: &LogDir, logs: &mut [Log]) -> Result<(), StorageError> {
+    let log = &mut logs[0];
+    log.capture_producers();
+    let mut next = log.begin_snapshot(log.log_end_offset());
+    while let Some(pending) = next {
+        next = log.advance_snapshot(pending.run(log_dir.pacer())?.expect("the log is not deleted"))?;
+    }
+    Ok(())
+}
+
+fn close_together(log_dir: &LogDir, logs: &mut [Log]) -> Result<(), StorageError> {
+    log_dir.close_logs(logs, &|| {})?.into_iter().collect()
+}
+
+fn close_each(_: &LogDir, logs: &mut [Log]) -> Result<(), StorageError> {
+    logs.iter_mut().try_for_each(Log::close)
+}
+
+/// The files of the first log, without its segment list, which is never synced.
+fn files() -> BTreeMap<PathBuf, Vec<u8>> {
+    let entries = fs::read_dir(Path::new(DIRECTORY).join("orders-0")).expect("a directory");
+    let paths = entries.map(|entry| entry.expect("an entry").path());
+    let paths = paths.filter(|path| !path.to_string_lossy().contains("vltava-segments"));
+    paths.map(|path| (path.clone(), fs::read(&path).expect("readable"))).collect()
+}
+
+#[test]
+fn the_number_of_syncs_does_not_grow_with_the_logs() {
+    let syncs = |operation: Operation, count, fill: fn(&mut Log)| {
+        let (disk, log_dir) = (mount(0), open());
+        let mut logs = create_logs(&log_dir, count, fill);
+        let before = disk.counts().syncs;
+        operation(&log_dir, &mut logs).expect("the disk works");
+        disk.counts().syncs - before
+    };
+    let plain: fn(&mut Log) = |log| append(log).expect("appended");
+    assert_eq!(syncs(close_together, 100, |_| {}), 0);
+    assert_eq!([plain, append_aborted].map(|fill| syncs(close_together, 100, fill)), [1, 3]);
+    assert_eq!([plain, append_aborted].map(|fill| syncs(snapshot, 1, fill)), [2, 4]);
+}
+
+#[test]
+pub(super) fn a_power_loss_during_a_snapshot_or_a_close_loses_no_abort() {
+    for operation in [snapshot, close_together, close_each] {
+        for seed in 0..5 * DISKS {
+            let (disk, log_dir) = (mount(seed), open());
+            let mut logs = create_logs(&log_dir, 1, append_aborted);
+            logs[0].flush().expect("flushed");
+            disk.set_faults(Faults { power_fails_at: Some(1 + seed % 30), ..Faults::default() });
+            assert!(operation(&log_dir, &mut logs).is_ok() || disk.is_without_power());
+            drop(logs);
+            disk.lose_power();
+            disk.set_faults(Faults::default());
+            let aborted = load(&disk).1.log.reader().aborted_transactions(Offset(0)..Offset(2));
+            assert_eq!(aborted.expect("readable").len(), 1, "disk {seed}");
+        }
+    }
+}
+
+/// One log is synced file by file, and eight with the file system.
+#[test]
+pub(super) fn closed_logs_survive_a_power_loss_unchanged() {
+    let after_snapshot: Operation = |log_dir, logs| {
+        snapshot(log_dir, logs)?;
+        append(&mut logs[0])?;
+        close_together(log_dir, logs)
+    };
+    for (operation, count) in [(after_snapshot, 1), (close_together, 1), (close_together, 8), (close_each, 1)] {
+        for seed in 0..DISKS / 4 {
+            let (disk, log_dir) = (mount(seed), open());
+            operation(&log_dir, &mut create_logs(&log_dir, count, append_aborted)).expect("closed");
+            let written = files();
+            disk.lose_power();
+            disk.end_process();
+            disk.restore_power();
+            assert_eq!(files(), written, "disk {seed}");
+        }
+    }
+}

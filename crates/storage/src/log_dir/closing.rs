@@ -1,0 +1,113 @@
+//! Closes many logs with a few shared syncs.
+//!
+//! Each round writes for all logs, and then syncs once. The first two have nothing to do unless transactions were aborted.
+//!
+//! 1. Write the changed transaction indexes under temporary names.
+//! 2. Rename them. They must be durable before a producer snapshot exists.
+//! 3. Write the snapshots, the buffered appends, the last index entries and the leader epochs.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use vltava_host::fs;
+
+use super::LogDir;
+use crate::error::{AtPath, ignore_if_full};
+use crate::file::names::SNAPSHOT_SUFFIX;
+use crate::file::staged::Stager;
+use crate::segment::transaction_index::{StagedIndexes, entries_of};
+use crate::{Log, StorageError};
+
+/// Up to this many files are synced one by one, because a sync of the file system also waits for other processes' writes.
+/// The simulator's directories are small, and both ways must be tested.
+const FEW_FILES: usize = if cfg!(vltava_sim) { 6 } else { 100 };
+
+/// The state of one [`LogDir::close_logs`].
+struct Closing<'a> {
+    log_dir: &'a LogDir,
+    /// A log that lacks space or descriptors has no error here. It is closed alone, which can do without some writes.
+    logs: Vec<(&'a mut Log, Result<(), StorageError>)>,
+    on_progress: &'a dyn Fn(),
+}
+
+impl LogDir {
+    /// [`Log::close`] for logs of this directory. Returns the outcome of each, in order. An error of the whole call means
+    /// that the directory has failed. `on_progress` is called after each step.
+    pub fn close_logs<'a>(
+        &'a self,
+        logs: impl IntoIterator<Item = &'a mut Log>,
+        on_progress: &'a dyn Fn(),
+    ) -> Result<Vec<Result<(), StorageError>>, StorageError> {
+        let logs = logs.into_iter().map(|log| (log, Ok(()))).collect();
+        let mut closing = Closing { log_dir: self, logs, on_progress };
+        ignore_if_full(closing.close_together())?;
+        let logs = closing.logs.into_iter();
+        Ok(logs.map(|(log, outcome)| outcome.and_then(|()| log.close()).inspect(|()| on_progress())).collect())
+    }
+}
+
+impl Closing<'_> {
+    fn close_together(&mut self) -> Result<(), StorageError> {
+        // A log's directory may be a link to another file system, or a mount point.
+        let device = device_of(&self.log_dir.path);
+        let takes_part = |log: &Log| !log.is_closed() && device_of(&log.directory) == device;
+        let open = self.logs.iter().map(|(log, _)| takes_part(log).then_some(())).collect();
+        let staged = self.round(open, |log, (), unsynced| {
+            let staged = log.transaction_indexes.stage(&log.directory, &entries_of(&log.segments), Stager::Owner)?;
+            unsynced.extend(staged.iter().flat_map(StagedIndexes::paths).map(Path::to_owned));
+            Ok(staged)
+        })?;
+        let installed = self.round(staged, |log, staged, unsynced| {
+            let Some(staged) = staged else { return Ok(()) };
+            unsynced.push(log.directory.clone());
+            log.transaction_indexes.install(&log.directory, staged)
+        })?;
+        let flushes = self.round(installed, |log, (), unsynced| {
+            log.transaction_indexes.on_directory_synced();
+            log.begin_close(unsynced)
+        })?;
+        self.round(flushes, |log, flush, _| log.end_close(&flush)).map(drop)
+    }
+
+    /// Runs `step` for each log that has an input, and syncs the paths that it adds. A log whose step fails has no output.
+    fn round<I, O>(
+        &mut self,
+        inputs: Vec<Option<I>>,
+        step: impl Fn(&mut Log, I, &mut Vec<PathBuf>) -> Result<O, StorageError>,
+    ) -> Result<Vec<Option<O>>, StorageError> {
+        let (mut outputs, mut unsynced) = (Vec::new(), Vec::new());
+        for ((log, outcome), input) in self.logs.iter_mut().zip(inputs) {
+            outputs.push(input.map(|input| step(log, input, &mut unsynced)).transpose().unwrap_or_else(|error| {
+                *outcome = ignore_if_full(Err(error));
+                None
+            }));
+            (self.on_progress)();
+        }
+        self.sync(&unsynced).map(|()| outputs)
+    }
+
+    fn sync(&self, paths: &[PathBuf]) -> Result<(), StorageError> {
+        let LogDir { directory, path: root, .. } = self.log_dir;
+        if paths.is_empty() || (paths.len() > FEW_FILES && directory.sync_file_system().at(root)?) {
+            return Ok(());
+        }
+        let batch = fs::SyncBatch::new(directory).at(root)?;
+        for path in paths {
+            match batch.add_path(path) {
+                // A truncation has removed a snapshot that was waiting for a flush.
+                Err(error) if error.kind() == ErrorKind::NotFound && is_snapshot(path) => {}
+                added => added.at(path)?,
+            }
+            (self.on_progress)();
+        }
+        batch.finish().at(root)
+    }
+}
+
+fn is_snapshot(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == SNAPSHOT_SUFFIX)
+}
+
+fn device_of(path: &Path) -> Option<u64> {
+    fs::file_id(&fs::metadata(path).ok()?).map(|(device, _)| device)
+}
