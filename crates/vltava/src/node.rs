@@ -278,6 +278,12 @@ impl Node {
         }
     }
 
+    /// Returns a function whose value grows while [`Node::stop`] closes the logs.
+    pub fn shutdown_steps(&self) -> impl Fn() -> u64 + use<> {
+        let replicas = self.broker.as_ref().map(|broker| Arc::downgrade(&broker.replicas)).unwrap_or_default();
+        move || replicas.upgrade().map_or(0, |replicas| replicas.shutdown_steps())
+    }
+
     /// Performs a controlled shutdown: transfers leadership, then closes the listeners, the logs and the quorum member.
     pub async fn stop(mut self) {
         let mut is_approved = false;

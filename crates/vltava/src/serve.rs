@@ -1,6 +1,6 @@
 //! `vltava serve`: runs one node until a signal or a fatal failure shuts it down.
 
-use std::time::Duration;
+mod stall;
 
 use anyhow::Context as _;
 use vltava_broker::config::{BrokerConfig, Durability};
@@ -16,10 +16,6 @@ use vltava::node::{Node, import};
 use vltava_host::{data_threads, task};
 use vltava_metadata::controller::CreateTopic;
 use vltava_storage::LoadProgress;
-
-/// The time allowed for closing the logs, in addition to the controlled shutdown timeout. The process then exits
-/// anyway.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub fn run(arguments: &ServeArguments) -> anyhow::Result<()> {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
@@ -49,7 +45,7 @@ pub fn run(arguments: &ServeArguments) -> anyhow::Result<()> {
 
 async fn serve(mut config: BrokerConfig, topics: Vec<CreateTopic>) -> anyhow::Result<()> {
     let mut signals = Signals::new()?;
-    let limit = config.lifecycle.controlled_shutdown_timeout + CLOSE_TIMEOUT;
+    let handover_timeout = config.lifecycle.controlled_shutdown_timeout;
     let is_broker = config.roles.broker;
     let progress = LoadProgress::default();
     let (phase, phases) = watch::channel(Phase::Starting(progress.clone()));
@@ -88,6 +84,7 @@ async fn serve(mut config: BrokerConfig, topics: Vec<CreateTopic>) -> anyhow::Re
     creation.abort();
     // Drop the HTTP listener's view of the node, whose references would keep the node's components alive.
     phase.send_replace(Phase::Stopping);
+    let stalled = stall::detect(handover_timeout, node.shutdown_steps(), vltava_host::fs::dirty_bytes);
     tokio::select! {
         biased;
         signal = signals.next() => {
@@ -95,10 +92,8 @@ async fn serve(mut config: BrokerConfig, topics: Vec<CreateTopic>) -> anyhow::Re
             logging::flush();
             std::process::exit(1);
         }
-        stopped = tokio::time::timeout(limit, node.stop()) => match stopped {
-            Ok(()) => tracing::info!("shut down"),
-            Err(_) => tracing::warn!("shutdown did not finish in time; the next start will recover the logs"),
-        },
+        () = node.stop() => tracing::info!("shut down"),
+        stalled = stalled => return Err(failure.map_or_else(|| stalled.into(), |failure| failure.context(stalled))),
     }
     failure.map_or(Ok(()), Err)
 }
