@@ -154,7 +154,10 @@ impl Backlog {
 
 impl<'a> Uploader<'a> {
     pub fn new(node: &'a Node, store: &'a dyn Store) -> Self {
-        let segments = buffered_segments(MemoryBudget::new(&node.config).total_bytes());
+        // A file system has no limit for each connection, and more uploads would share its bandwidth until all time out.
+        let is_directory =
+            node.config.properties.get("vltava.remote.storage.url").is_some_and(|url| url.starts_with("file:"));
+        let segments = buffered_segments(if is_directory { 0 } else { MemoryBudget::new(&node.config).total_bytes() });
         Self { node, store, memory: Semaphore::new(segments * MAX_SEGMENT_BYTES as usize), quota: Quota::default() }
     }
 

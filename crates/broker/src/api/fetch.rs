@@ -122,18 +122,19 @@ async fn handle(context: &AccessContext<'_>, request: FetchRequest, allowance: O
             authorize(&context.with(&RequestContext { image, ..**context }), &plan.partitions, &mut targets);
         }
     }
-    count(context.broker, &targets);
+    count(context.broker, &targets, &plan.take_request_counts());
     respond(context, &limits, &plan, &targets)
 }
 
 /// As in Kafka, errors that are expected in normal operation do not count as failures.
-fn count(broker: &Broker, targets: &[Target]) {
+fn count(broker: &Broker, targets: &[Target], mut request_counts: &[u64]) {
     use ErrorCode::*;
     let topic_id = |target: &Target| target.id.map(|id| id.topic_id);
     for of_topic in targets.chunk_by(|left, right| topic_id(left) == topic_id(right)) {
+        let requests = request_counts.split_off(..of_topic.len()).expect("each target has a count");
         let Some(topic_id) = topic_id(&of_topic[0]) else { continue };
         let mut counts = TopicCounts::default();
-        for target in of_topic {
+        for (target, requests) in of_topic.iter().zip(requests) {
             match &target.result {
                 Ok(result) => counts.add(TopicCounter::BytesOut, result.record_bytes() as u64),
                 Err(error) if is_unknown_or_denied(*error) => continue,
@@ -141,7 +142,7 @@ fn count(broker: &Broker, targets: &[Target]) {
                 Err(KafkaStorageError | OffsetOutOfRange | OffsetNotAvailable) => {}
                 Err(_) => counts.add(TopicCounter::FailedFetchRequests, 1),
             }
-            counts.add(TopicCounter::FetchRequests, 1);
+            counts.add(TopicCounter::FetchRequests, *requests);
         }
         broker.counters.on_topic_request(topic_id, counts, || broker.image());
     }

@@ -62,7 +62,7 @@ pub async fn handle(context: &AccessContext<'_>, request: MetadataRequest) -> Me
     }
     let image = image_after_failover(context.broker, image, |image, id| wanted.has_leader(image, id)).await;
     if wanted.is_large(&image) {
-        context.budget.leave_worker().await;
+        context.budget.take_thread().await;
     }
 
     let (broker, listener) = (&**context.broker, context.connection.listener.as_str());

@@ -273,6 +273,12 @@ impl FetchSessions {
 }
 
 impl Plan {
+    /// For each partition: this request, and the earlier ones that skipped it because it was idle.
+    pub fn take_request_counts(&self) -> SmallVec<[u64; 16]> {
+        let mut session = self.session.as_ref().map(|session| session.lock());
+        self.partitions.iter().map(|(key, _)| session.as_mut().map_or(1, |it| it.take_request_count(key))).collect()
+    }
+
     /// Takes the partitions that have changed since the request began, or since the last call. Passes those of the plan
     /// to `on_changed`; the caller must read them again. Appends those that were idle to the plan.
     ///

@@ -630,7 +630,7 @@ const GENERAL: &[ConfigDef] = &[
     long("vltava.scrub.bytes.per.second", "4194304", Low)
         .at_least(1)
         .honoured()
-        .doc("How fast closed segments are read again to detect corruption."),
+        .doc("How fast closed segments are read again to detect corruption. Unless set, it rises with the stored data."),
     long("vltava.scrub.interval.ms", "604800000", Low)
         .at_least(0)
         .honoured()

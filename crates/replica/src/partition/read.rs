@@ -124,6 +124,12 @@ impl Partition {
         self.state.wait_for_short_queue().await;
     }
 
+    /// Whether a read from this offset can reach the end of the log.
+    #[must_use]
+    pub fn is_in_active_segment(&self, offset: Offset) -> bool {
+        self.with_log(|log, _| log.active_base_offset() <= offset).unwrap_or(false)
+    }
+
     /// [`Partition::fetch`] without the aborted transactions.
     pub fn read(&self, request: &ReadRequest) -> Result<ReadResult, ErrorCode> {
         Ok(self.fetch(request)?.read)

@@ -172,7 +172,7 @@ fn broker_problems(replicas: &ReplicaManager) -> Vec<Problem> {
 fn overdue_jobs(view: &NodeView) -> impl Iterator<Item = Problem> {
     view.jobs().into_iter().filter(|job| job.is_overdue).map(|job| {
         let fix = match job.name {
-            "scrub" => "Raise vltava.scrub.bytes.per.second or vltava.scrub.interval.ms, and restart the broker.",
+            "scrub" => "Unset vltava.scrub.bytes.per.second or raise vltava.scrub.interval.ms, and restart the broker.",
             _ => "See the other findings, the node's log and docs/operate/health.md#periodic-jobs.",
         };
         let hours = job.since_success.as_secs() / 3600;

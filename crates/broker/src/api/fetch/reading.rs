@@ -11,6 +11,7 @@ use vltava_types::{ErrorCode, Offset, TopicPartition};
 use super::target::{Allowance, Target};
 use super::{Limits, PerPartition, authorize, bytes, end_of_wait};
 use crate::api::request::access::AccessContext;
+use crate::api::request::memory::PRIVATE_BYTES;
 use crate::fetch::sessions::{PartitionKey, Plan, Position, TopicKey};
 use crate::fetch::unsent_records::MAX_SHARE;
 
@@ -124,7 +125,8 @@ impl<'a> Reading<'a> {
         }
         let context = self.context;
         context.budget.shrink_to(waiting_bytes(&self.plan.partitions));
-        let mut ended = std::pin::pin!(end_of_wait(context, self.plan.total_partitions, self.shorten(deadline)));
+        let (total_partitions, deadline) = (self.plan.total_partitions, self.shorten(deadline));
+        let mut ended = std::pin::pin!(end_of_wait(context, total_partitions, deadline));
         let mut indexes = BTreeMap::<TopicPartition, usize>::new();
         let mut indexed = 0;
         while !self.is_enough(min_bytes) {
@@ -146,10 +148,15 @@ impl<'a> Reading<'a> {
             for index in changed {
                 self.read(index, Mode::Count).await;
             }
+            let was_private = context.budget.used() <= PRIVATE_BYTES;
             if !context.budget.try_charge(waiting_bytes(&self.plan.partitions[indexed..])) {
                 // They stay active in the session, and the next request waits for their memory.
                 self.plan.partitions.truncate(indexed);
                 return;
+            }
+            if was_private && PRIVATE_BYTES < context.budget.used() {
+                // From now on, other requests may need its memory.
+                ended.set(end_of_wait(context, total_partitions, deadline));
             }
             self.read_added().await;
         }

@@ -179,7 +179,9 @@ impl Target {
         };
         let Some(Ok(FetchResult { read, .. })) = self.fetch(broker, request).await else { return false };
         self.on_found(&read, limits.isolation);
+        // A response ends with its segment, so after a roll no further append can add to it.
         (read.leader_epoch, read.log_start_offset) == before
+            && self.partition.as_ref().is_some_and(|partition| partition.is_in_active_segment(whole.offset))
     }
 
     fn on_found(&mut self, read: &ReadResult, isolation: Isolation) {

@@ -32,6 +32,8 @@ pub struct Session {
     view: Option<View>,
     last_full_read: TimestampMs,
     next_order: u64,
+    /// The incremental requests so far.
+    requests: u64,
     /// The sum of its partitions' weights.
     weight: usize,
 }
@@ -40,6 +42,8 @@ struct CachedPartition {
     /// A partition that returned records moves to the end of the read order, so that it cannot starve the others.
     order: u64,
     idle_as: Option<TopicPartition>,
+    /// How many of the session's requests are in its topic's metrics, or preceded it.
+    counted_requests: u64,
     position: Position,
     /// The value last sent, or [`NOT_SENT`] to force the partition into the next response.
     high_watermark: Offset,
@@ -59,6 +63,7 @@ impl Session {
             view: plan.view.clone(),
             last_full_read: now,
             next_order: 0,
+            requests: 0,
             weight: 0,
         };
         for (key, position) in &plan.partitions {
@@ -107,6 +112,7 @@ impl Session {
         for (key, position) in &request.partitions {
             self.set(key, *position);
         }
+        self.requests += 1;
         for key in &request.forgotten {
             self.forget(key);
         }
@@ -131,6 +137,12 @@ impl Session {
         partition.idle_as = None;
         self.active.insert(partition.order, key.clone());
         Some((key, partition.position))
+    }
+
+    /// The requests that have covered the partition since the last call, also those that did not read it.
+    pub fn take_request_count(&mut self, key: &PartitionKey) -> u64 {
+        let Some(partition) = self.partitions.get_mut(key) else { return 0 };
+        self.requests - std::mem::replace(&mut partition.counted_requests, self.requests)
     }
 
     /// Records `updates` as sent. Returns whether the response must include each partition of `plan`.
@@ -172,8 +184,14 @@ impl Session {
             return;
         }
         let order = self.next_order;
-        let partition =
-            CachedPartition { order, idle_as: None, position, high_watermark: NOT_SENT, log_start_offset: NOT_SENT };
+        let partition = CachedPartition {
+            order,
+            idle_as: None,
+            counted_requests: self.requests,
+            position,
+            high_watermark: NOT_SENT,
+            log_start_offset: NOT_SENT,
+        };
         self.partitions.insert(key.clone(), partition);
         self.active.insert(order, key.clone());
         self.weight += key.weight();

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
+use vltava_host::data_threads;
 use vltava_protocol::messages::RetainedSize;
 
 use super::pool::{Lease, Pool, Share};
@@ -46,6 +48,8 @@ pub(crate) struct RequestMemory {
     classes: [SizeClass; 3],
     /// For error responses, so that a refusal does not need the pool that is busy.
     refusal_pool: Arc<Pool>,
+    /// Bounds the threads of [`Budget::take_thread`].
+    threads: Arc<Semaphore>,
     refusals: [AtomicU64; 3],
     /// When the last refusal was logged, and how many have been suppressed since.
     logged: Mutex<(Option<Instant>, u64)>,
@@ -68,6 +72,7 @@ impl RequestMemory {
                 class("large", limit, limit),
             ],
             refusal_pool: Pool::new("refusals", limit / 4),
+            threads: Arc::new(Semaphore::new(data_threads::count())),
             refusals: Default::default(),
             logged: Mutex::default(),
         }
@@ -115,6 +120,7 @@ struct Account {
     share: Option<Share>,
     /// Whether the handler is polled off the async workers.
     is_blocking: bool,
+    thread: Option<OwnedSemaphorePermit>,
     shortage: Option<usize>,
 }
 
@@ -145,8 +151,17 @@ impl<'a> Budget<'a> {
         true
     }
 
-    /// Continues off the async workers, for a handler that is about to compute for milliseconds.
-    pub(in crate::api) async fn leave_worker(&self) {
+    /// Continues off the async workers, for a handler that is about to compute for milliseconds without waiting. It
+    /// takes turns with others, because no pool bounds the number of requests that have charged nothing.
+    pub(in crate::api) async fn take_thread(&self) {
+        if !self.is_blocking() {
+            let permit = Arc::clone(&self.memory.threads).acquire_owned().await.expect("it is never closed");
+            self.account.lock().thread = Some(permit);
+            self.leave_worker().await;
+        }
+    }
+
+    async fn leave_worker(&self) {
         let was_blocking = std::mem::replace(&mut self.account.lock().is_blocking, true);
         if !was_blocking {
             tokio::task::yield_now().await;
