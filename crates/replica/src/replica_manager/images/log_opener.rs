@@ -158,14 +158,19 @@ impl LogOpener {
 
     /// How many of the first missing logs to pass to [`LogOpener::open_all`] at once.
     pub fn batch_size(&self, missing: &MissingLogs, image: &ClusterImage) -> usize {
+        let new = self.count_new(missing, image);
+        if new > BATCH && (!fs::HAS_FILE_SYSTEM_SYNC || fs::is_file_system_sync_cheap()) { new } else { BATCH }
+    }
+
+    /// How many of the first missing logs could share a sync.
+    fn count_new(&self, missing: &MissingLogs, image: &ClusterImage) -> usize {
         let is_new = |(id, may_have_existed): &(&TopicPartition, &bool)| {
             let is_candidate = |assignment: &Arc<_>| self.broker.is_leader_candidate(assignment);
             !**may_have_existed
                 && self.partitions.why_not_opened(**id).is_none()
                 && self.broker.assignment(**id, image).is_none_or(is_candidate)
         };
-        let new = missing.iter().take(SHARED_SYNC_BATCH).take_while(is_new).count();
-        if new > BATCH && (!fs::HAS_FILE_SYSTEM_SYNC || fs::is_file_system_sync_cheap()) { new } else { BATCH }
+        missing.iter().take(SHARED_SYNC_BATCH).take_while(is_new).count()
     }
 
     /// Opens or creates the logs that `image` still assigns here, and records each outcome in the hosted partitions.
@@ -181,7 +186,10 @@ impl LogOpener {
         }
         self.refresh_log_counts();
         // Creating a log mostly waits for the disk, which can create several at a time.
-        let (opener, shares_sync) = (Arc::clone(self), replicas.len() > BATCH);
+        let opener = Arc::clone(self);
+        // Without `syncfs`, a shared sync writes no other files, so it also suits a few logs.
+        let shares_sync =
+            replicas.len() > BATCH || (!fs::HAS_FILE_SYSTEM_SYNC && self.count_new(missing, image) == missing.len());
         let open = move |replica: Replica| {
             let id = replica.id;
             match opener.open_or_create(replica, shares_sync) {
