@@ -374,7 +374,12 @@ impl Journal {
         segments.iter().try_for_each(|segment| segment.write_tail())?;
         // A sync of the file system does not report an error that an earlier sync has consumed.
         segments.iter().try_for_each(|segment| segment.check_no_sync_failed())?;
-        if !sync_together(&self.log_dir, segments.len())? {
+        if !fs::HAS_FILE_SYSTEM_SYNC {
+            let directory = fs::Directory::open(&self.log_dir).at(&self.log_dir)?;
+            let batch = fs::SyncBatch::new(&directory).at(&self.log_dir)?;
+            segments.iter().try_for_each(|segment| batch.add(&*segment.descriptor()?).at(segment.path()))?;
+            batch.finish().at(&self.log_dir)?;
+        } else if !sync_together(&self.log_dir, segments.len())? {
             segments.iter().try_for_each(|segment| segment.sync_data())?;
         }
         live_files::clear(&self.log_dir)?;

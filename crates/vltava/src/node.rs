@@ -29,6 +29,7 @@ mod view;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -285,7 +286,18 @@ impl Node {
     }
 
     /// Performs a controlled shutdown: transfers leadership, then closes the listeners, the logs and the quorum member.
-    pub async fn stop(mut self) {
+    pub async fn stop(self) {
+        // It is logged.
+        let _ = self.try_stop().await;
+    }
+
+    /// [`Node::stop`], with an error if a log directory fails meanwhile.
+    pub async fn try_stop(mut self) -> anyhow::Result<()> {
+        let failed_disks = |broker: &Option<RunningBroker>| {
+            let disks = broker.iter().flat_map(|broker| broker.replicas.disks());
+            disks.filter(|disk| disk.has_failed.load(Ordering::Acquire)).count()
+        };
+        let failed_before = failed_disks(&self.broker);
         let mut is_approved = false;
         if let Some(broker) = &mut self.broker {
             let quorum_lost = async {
@@ -324,6 +336,8 @@ impl Node {
         self.initial_users.abort();
         self.quorum.shutdown().await;
         self.listeners.tasks.iter().for_each(JoinHandle::abort);
+        anyhow::ensure!(failed_disks(&self.broker) == failed_before, "a log directory failed during the shutdown");
+        Ok(())
     }
 }
 

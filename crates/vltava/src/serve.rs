@@ -85,17 +85,17 @@ async fn serve(mut config: BrokerConfig, topics: Vec<CreateTopic>) -> anyhow::Re
     // Drop the HTTP listener's view of the node, whose references would keep the node's components alive.
     phase.send_replace(Phase::Stopping);
     let stalled = stall::detect(handover_timeout, node.shutdown_steps(), vltava_host::fs::dirty_bytes);
-    tokio::select! {
+    let stopped = tokio::select! {
         biased;
         signal = signals.next() => {
             tracing::warn!(signal, "exiting immediately; the next start will recover the logs");
             logging::flush();
             std::process::exit(1);
         }
-        () = node.stop() => tracing::info!("shut down"),
+        stopped = node.try_stop() => stopped.inspect(|()| tracing::info!("shut down")),
         stalled = stalled => return Err(failure.map_or_else(|| stalled.into(), |failure| failure.context(stalled))),
-    }
-    failure.map_or(Ok(()), Err)
+    };
+    failure.map_or(stopped, Err)
 }
 
 /// Logs the main settings before the node starts.

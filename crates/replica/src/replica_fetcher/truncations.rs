@@ -9,6 +9,7 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use vltava_host::task;
+use vltava_replication::LeaderMessageError;
 use vltava_types::TopicPartition;
 
 use crate::partition::{LeaderUpdateError, Partition};
@@ -48,6 +49,11 @@ impl Truncations {
         // A critical task fails only when its runtime shuts down.
         let (partition, outcome) = self.tasks.join_next().await?.ok()?;
         self.partitions.remove(&partition.id());
-        Some((partition, outcome))
+        // Another election may have overtaken it.
+        let is_obsolete = matches!(
+            outcome,
+            Err(LeaderUpdateError::NotFollowing | LeaderUpdateError::Message(LeaderMessageError::OtherEpoch { .. }))
+        );
+        Some((partition, if is_obsolete { Ok(()) } else { outcome }))
     }
 }

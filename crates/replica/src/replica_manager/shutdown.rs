@@ -22,6 +22,8 @@ use super::local_broker::LocalBroker;
 use super::startup::unclaimed::Disposal;
 use crate::disk::Disk;
 
+const DELETIONS_PER_STEP: usize = 256;
+
 pub(super) struct LogCloser {
     broker: Arc<LocalBroker>,
     previous_broker_epoch: BrokerEpoch,
@@ -99,7 +101,11 @@ impl LogCloser {
             closer.opener.recorder().record();
             // The next start would otherwise set each of them aside.
             let unwanted = closed.into_iter().flat_map(|(_, unwanted)| unwanted);
-            closer.remover.delete_all(unwanted.filter(|unwanted| unwanted.disposal == Disposal::Delete).collect());
+            let mut unwanted = unwanted.filter(|unwanted| unwanted.disposal == Disposal::Delete).peekable();
+            while unwanted.peek().is_some() {
+                closer.remover.delete_all(unwanted.by_ref().take(DELETIONS_PER_STEP).collect());
+                closer.on_progress();
+            }
         })
         .await;
         is_clean

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::{Flush, Log};
 use crate::StorageError;
 use crate::error::ignore_if_full;
-use crate::state::epoch_checkpoint;
+use crate::file::staged::StagedFile;
 
 impl Log {
     /// Prepares a clean shutdown: flushes everything, with the snapshot and index entries that make the next start
@@ -34,8 +34,12 @@ impl Log {
         self.is_closed_cleanly && self.begin_flush().is_none()
     }
 
-    /// Makes the writes of [`Log::close`], and adds what must be synced before [`Log::end_close`] to `unsynced`.
-    pub(crate) fn begin_close(&mut self, unsynced: &mut Vec<PathBuf>) -> Result<Flush, StorageError> {
+    /// Makes the writes of [`Log::close`], and adds what must be synced before [`Log::end_close`] to `unsynced`. New leader
+    /// epochs are only staged.
+    pub(crate) fn begin_close(
+        &mut self,
+        unsynced: &mut Vec<PathBuf>,
+    ) -> Result<(Flush, Option<StagedFile>), StorageError> {
         self.checkpointed_last_epoch = None;
         unsynced.push(self.write_snapshot()?);
         let active = self.active_segment();
@@ -47,10 +51,10 @@ impl Log {
             file.write_tail()?;
             unsynced.push(file.path().to_owned());
         }
-        flush.write_epochs_unflushed()?;
-        unsynced.extend(flush.epochs.as_ref().map(|_| self.directory.join(epoch_checkpoint::FILE_NAME)));
+        let epochs = flush.epochs.as_ref().map(|(checkpoint, epochs)| checkpoint.stage(epochs)).transpose()?;
+        unsynced.extend(epochs.as_ref().map(|staged| staged.path().to_owned()));
         unsynced.push(self.directory.clone());
-        Ok(flush)
+        Ok((flush, epochs))
     }
 
     pub(crate) fn end_close(&mut self, flush: &Flush) -> Result<(), StorageError> {

@@ -30,6 +30,12 @@ impl DeletionGuard {
         *self.is_deleted.write() = true;
     }
 
+    /// Like [`DeletionGuard::mark_deleted`], only if `rename` succeeds. No work runs beside it.
+    pub fn mark_deleted_by<T, E>(&self, rename: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
+        let mut is_deleted = self.is_deleted.write();
+        rename().inspect(|_| *is_deleted = true)
+    }
+
     pub fn is_deleted(&self) -> bool {
         *self.is_deleted.read()
     }

@@ -4,7 +4,8 @@
 //!
 //! 1. Write the changed transaction indexes under temporary names.
 //! 2. Rename them. They must be durable before a producer snapshot exists.
-//! 3. Write the snapshots, the buffered appends, the last index entries and the leader epochs.
+//! 3. Write the snapshots, the buffered appends, the last index entries and, under a temporary name, new leader epochs.
+//! 4. Rename those.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -62,9 +63,16 @@ impl Closing<'_> {
             unsynced.push(log.directory.clone());
             log.transaction_indexes.install(&log.directory, staged)
         })?;
-        let flushes = self.round(installed, |log, (), unsynced| {
+        let written = self.round(installed, |log, (), unsynced| {
             log.transaction_indexes.on_directory_synced();
             log.begin_close(unsynced)
+        })?;
+        let flushes = self.round(written, |log, (flush, staged), unsynced| {
+            if let Some((staged, (checkpoint, epochs))) = staged.zip(flush.epochs.as_ref()) {
+                checkpoint.install(staged, epochs)?;
+                unsynced.push(log.directory.clone());
+            }
+            Ok(flush)
         })?;
         self.round(flushes, |log, flush, _| log.end_close(&flush)).map(drop)
     }

@@ -80,7 +80,7 @@ impl Removal<'_> {
     pub fn set_aside_as(&mut self, log: &Log, reason: SetAsideReason) -> Result<PathBuf, StorageError> {
         log.active_segment().files().into_iter().try_for_each(|file| file.write_tail())?;
         log.segments[0].indexes().iter().for_each(|index| index.cancel_creation());
-        let renamed = self.set_aside_directory(&log.directory, reason)?;
+        let renamed = log.deletion_guard.mark_deleted_by(|| self.set_aside_directory(&log.directory, reason))?;
         self.partitions.extend(name_of(&log.directory).parse().ok());
         Ok(renamed)
     }

@@ -19,6 +19,7 @@ use vltava_types::{LeaderEpoch, Offset};
 
 use crate::StorageError;
 use crate::error::AtPath;
+use crate::file::staged::{StagedFile, Stager};
 
 pub(crate) const FILE_NAME: &str = "leader-epoch-checkpoint";
 
@@ -70,6 +71,18 @@ impl EpochCheckpoint {
     /// counts as missing.
     pub fn write_unflushed(&self, epochs: &EpochsVersion) -> Result<(), StorageError> {
         self.write_if_newer(epochs, false)
+    }
+
+    /// The first step of a write whose syncs are the caller's. A late flush may still use the usual temporary name.
+    pub fn stage(&self, epochs: &EpochsVersion) -> Result<StagedFile, StorageError> {
+        StagedFile::write(self.path.clone(), print(&epochs.entries).as_bytes(), Stager::Background)
+    }
+
+    /// Puts the log's last version in place, once it is synced. Durable when the directory is.
+    pub fn install(&self, staged: StagedFile, epochs: &EpochsVersion) -> Result<(), StorageError> {
+        let mut written = self.written.lock();
+        // As after an unflushed write.
+        staged.install().map(|()| *written = epochs.version - 1)
     }
 
     #[cfg_attr(vltava_sim, track_caller)]

@@ -322,3 +322,16 @@ async fn appends_stay_in_the_journal_after_a_producer_snapshot() {
     append(&mut log, 1, 0);
     assert!(is_journaled(&log));
 }
+
+#[tokio::test]
+async fn a_snapshot_of_a_log_that_was_set_aside_is_dropped() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let (log_dir, mut log) = start(root.path()).await;
+    append_and_commit(&log_dir, &mut log, 2, 0);
+    log.capture_producers();
+    let pending = log.begin_snapshot(log.log_end_offset()).expect("it is committed");
+    let mut removal = log_dir.begin_removal([log.directory()]).expect("begun");
+    removal.set_aside(&log).expect("renamed");
+    removal.finish().expect("synced");
+    assert!(pending.run(log_dir.pacer()).expect("the disk works").is_none());
+}

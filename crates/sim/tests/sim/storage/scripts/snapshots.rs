@@ -66,7 +66,7 @@ fn the_number_of_syncs_does_not_grow_with_the_logs() {
     };
     let plain: fn(&mut Log) = |log| append(log).expect("appended");
     assert_eq!(syncs(close_together, 100, |_| {}), 0);
-    assert_eq!([plain, append_aborted].map(|fill| syncs(close_together, 100, fill)), [1, 3]);
+    assert_eq!([plain, append_aborted].map(|fill| syncs(close_together, 100, fill)), [2, 4]);
     assert_eq!([plain, append_aborted].map(|fill| syncs(snapshot, 1, fill)), [2, 4]);
 }
 
