@@ -8,6 +8,7 @@ use super::ledger::{Ledger, Notice, PendingSurvey, SNAPSHOT_COMMAND};
 use super::offset::{Offset, SENDING};
 use super::position::{Commit, LogicalMessage, Lsn, MessageKind, Progress};
 use super::rereads::Rereads;
+use super::schedule::Schedule;
 use super::sightings::Sighting;
 use super::signal::Signal;
 use super::start::{Plan, Policy, SnapshotMode};
@@ -22,14 +23,6 @@ const IDLE_OFFSET_INTERVAL_MS: i64 = 1000;
 /// A large offset is reported less often, by a millisecond for each of these.
 const IDLE_OFFSET_BYTES_PER_MS: usize = 16;
 
-const SURVEY_INTERVAL_MS: i64 = 10_000;
-
-/// The interval after the stream has described a table, which may have been altered.
-const EARLY_SURVEY_INTERVAL_MS: i64 = 1000;
-
-/// Surveys of a large catalog take at most this fraction of the time.
-const SURVEY_TIME_DIVISOR: i64 = 50;
-
 pub(crate) struct Machine {
     policy: Policy,
     phase: Phase,
@@ -39,6 +32,8 @@ pub(crate) struct Machine {
     /// At most one waits for the stream. While the stream catches up, it is the snapshot's.
     survey: Option<PendingSurvey>,
     schedule: Schedule,
+    /// Backfills wait for this run's first survey, so that a signal can stop one that fails the task.
+    has_surveyed: bool,
     reported: Reported,
     /// See [`Plan::sent_end`].
     sent_end: Lsn,
@@ -57,15 +52,6 @@ enum Phase {
     Streaming,
     /// With `initial_only`, after the snapshot.
     Finished,
-}
-
-/// When to take the next survey.
-#[derive(Default)]
-struct Schedule {
-    earliest_ms: i64,
-    due_ms: i64,
-    /// Backfills wait for this run's first survey, so that a signal can stop one that fails the task.
-    has_surveyed: bool,
 }
 
 /// The last offset that the worker was given.
@@ -173,7 +159,6 @@ impl Machine {
             ledger.on_start(survey, if continues { &opened.added } else { &[] });
         }
         let survey = opened.survey.map(|survey| ledger.hold(survey));
-        let schedule = Schedule { earliest_ms: now_ms, due_ms: now_ms + SURVEY_INTERVAL_MS, has_surveyed: false };
         let mut machine = Self {
             policy,
             phase,
@@ -181,7 +166,8 @@ impl Machine {
             transactions,
             rereads: Rereads::default(),
             survey,
-            schedule,
+            schedule: Schedule::new(now_ms),
+            has_surveyed: false,
             reported,
             sent_end,
         };
@@ -498,9 +484,7 @@ impl Machine {
 impl Machine {
     /// `None` if the catalog could not be read this time.
     pub(crate) fn on_survey(&mut self, survey: Option<Survey>, now_ms: i64) {
-        let pause_ms = (now_ms - self.ledger.now_ms) * SURVEY_TIME_DIVISOR;
-        self.schedule.earliest_ms = now_ms + pause_ms.max(EARLY_SURVEY_INTERVAL_MS);
-        self.schedule.due_ms = now_ms + pause_ms.max(SURVEY_INTERVAL_MS);
+        self.schedule.on_survey(self.ledger.now_ms, now_ms);
         self.survey = survey.map(|survey| self.ledger.hold(survey));
     }
 
@@ -571,14 +555,14 @@ impl Machine {
         let Some(survey) = self.survey.take() else { return };
         let revision = self.ledger.revision;
         self.ledger.apply(survey);
-        self.schedule.has_surveyed = true;
+        self.has_surveyed = true;
         self.reported.needs_commit |= self.ledger.revision != revision;
     }
 
     fn backfill_task(&self) -> Option<Task> {
         let Offset { backfills, signals, progress, .. } = &self.ledger.offset;
         let is_active = !backfills.queue.is_empty() && !backfills.is_paused && signals.is_empty();
-        if !is_active || !self.schedule.has_surveyed || !self.is_between_transactions() {
+        if !is_active || !self.has_surveyed || !self.is_between_transactions() {
             return None;
         }
         self.ledger.reader.task(progress.end, self.ledger.now_ms)

@@ -18,6 +18,7 @@ mod ledger;
 pub(crate) mod offset;
 pub(crate) mod position;
 pub(crate) mod rereads;
+mod schedule;
 pub(crate) mod sightings;
 pub(crate) mod signal;
 pub(crate) mod start;
