@@ -109,6 +109,8 @@ struct RunningBroker {
     lifecycle: Lifecycle,
     /// The task that opens the listeners to clients; see [`open_when_running`].
     opening: JoinHandle<()>,
+    /// Ends with the start of a shutdown, which takes replicas offline on purpose.
+    warnings: JoinHandle<()>,
 }
 
 impl Node {
@@ -205,7 +207,7 @@ impl Node {
                 .context("cannot open the logs")?;
             replicas.set(Arc::clone(&manager));
             let warnings = stuck_replicas::log_warnings(node.quorum.images(), node.node_id, Arc::downgrade(&manager));
-            node.monitors.push(task::spawn(warnings));
+            let warnings = task::spawn(warnings);
             let lifecycle = Lifecycle::start(&config, &controller, &manager, incarnation_id);
             let broker = Broker::new(config, controller, Arc::clone(&manager));
             late_broker.set(&broker);
@@ -213,7 +215,7 @@ impl Node {
             let clients = Arc::clone(&node.listeners.clients);
             let opening = open_when_running(lifecycle.state(), clients, Arc::clone(&broker));
             let opening = task::spawn(critical("opening", OptionFuture::from(users_stored).then(|_| opening)));
-            node.broker = Some(RunningBroker { broker, replicas: manager, lifecycle, opening });
+            node.broker = Some(RunningBroker { broker, replicas: manager, lifecycle, opening, warnings });
         } else {
             node.monitors.push(task::spawn(spare_controller::offer(node.quorum.clone(), node.node_id)));
         }
@@ -313,6 +315,7 @@ impl Node {
                 }
             };
             broker.opening.abort();
+            broker.warnings.abort();
             // Whether the task was cancelled or had finished, it has now dropped its reference to the listeners.
             let _ = (&mut broker.opening).await;
         }
