@@ -23,6 +23,7 @@ mod context;
 mod corruption;
 mod debugging;
 mod evidence;
+mod flush_group;
 mod follower;
 mod former_leaders;
 mod impaired;
@@ -65,6 +66,7 @@ pub(crate) use cleaning::AfterFailure;
 pub use context::PartitionContext;
 pub use corruption::{CorruptionResponse, corruption_response};
 pub use debugging::ReplicaView;
+pub use flush_group::FlushGroup;
 pub use follower::LeaderUpdateError;
 #[cfg(vltava_sim)]
 pub use inspection::{Inspection, InspectionSummary, LeaderInspection};

@@ -55,6 +55,7 @@ mod volume;
 mod write_behind;
 mod writer;
 
+use std::borrow::Borrow;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -69,6 +70,7 @@ use vltava_host::{fs, task};
 use vltava_types::{DirectoryId, Offset, TopicId};
 
 use crate::error::AtPath;
+use crate::file::lazy_file::LazyFile;
 use crate::file::tail::Chunk;
 use crate::segment::Segment;
 use crate::{Pacer, StorageError};
@@ -245,9 +247,14 @@ impl Journal {
                 name: "every-5-minutes",
                 log_dir = %self.log_dir.display(),
                 "the journal is full most of the time, so writes are slower; {}",
-                self.space().remedy(self.files[0].log_count().max(self.files[1].log_count()))
+                self.space().remedy(self.log_count())
             );
         }
+    }
+
+    /// The logs with entries in the fuller file.
+    fn log_count(&self) -> usize {
+        self.files[0].log_count().max(self.files[1].log_count())
     }
 
     /// See [`Journal::commit_beside`].
@@ -284,8 +291,9 @@ impl Journal {
             Commit::NoSpace => self.needs_maintenance.notify_one(),
             Commit::Stale => {}
             Commit::Durable => {
+                let logs = self.log_count();
                 for append in appends.iter().map(AsRef::as_ref) {
-                    self.write_behind.on_committed(&append.segment, append.positions());
+                    self.write_behind.on_committed(&append.segment, append.positions(), logs);
                 }
             }
         }
@@ -372,16 +380,7 @@ impl Journal {
         let segments: Vec<_> = self.files.iter().flat_map(JournalFile::seal).collect();
         self.write_behind.budget.release_reserve()?;
         segments.iter().try_for_each(|segment| segment.write_tail())?;
-        // A sync of the file system does not report an error that an earlier sync has consumed.
-        segments.iter().try_for_each(|segment| segment.check_no_sync_failed())?;
-        if !fs::HAS_FILE_SYSTEM_SYNC {
-            let directory = fs::Directory::open(&self.log_dir).at(&self.log_dir)?;
-            let batch = fs::SyncBatch::new(&directory).at(&self.log_dir)?;
-            segments.iter().try_for_each(|segment| batch.add(&*segment.descriptor()?).at(segment.path()))?;
-            batch.finish().at(&self.log_dir)?;
-        } else if !sync_together(&self.log_dir, segments.len())? {
-            segments.iter().try_for_each(|segment| segment.sync_data())?;
-        }
+        sync_together(&self.log_dir, &segments)?;
         live_files::clear(&self.log_dir)?;
         self.volume.get().into_iter().for_each(Volume::close);
         self.files.iter().try_for_each(JournalFile::remove)
@@ -416,10 +415,23 @@ impl Journal {
     }
 }
 
-/// Syncs the whole file system if that is faster than syncing `files` files. Returns whether it did.
+/// Syncs written segments of a log directory, in the fastest way for their number.
 #[cfg_attr(vltava_sim, track_caller)]
-fn sync_together(log_dir: &Path, files: usize) -> Result<bool, StorageError> {
+fn sync_together(log_dir: &Path, segments: &[impl Borrow<LazyFile>]) -> Result<(), StorageError> {
     /// The simulator's directories are small, and both ways must be tested.
     const FEW: usize = if cfg!(vltava_sim) { 1 } else { 100 };
-    if files <= FEW { Ok(false) } else { fs::sync_file_system(log_dir).at(log_dir) }
+    let mut segments = segments.iter().map(Borrow::borrow);
+    // A sync of the file system does not report an error that an earlier sync has consumed.
+    segments.clone().try_for_each(LazyFile::check_no_sync_failed)?;
+    if !fs::HAS_FILE_SYSTEM_SYNC {
+        let directory = fs::Directory::open(log_dir).at(log_dir)?;
+        let batch = fs::SyncBatch::new(&directory).at(log_dir)?;
+        segments.try_for_each(|segment| batch.add(&*segment.descriptor()?).at(segment.path()))?;
+        batch.finish().at(log_dir)?;
+    } else if segments.len() <= FEW || !fs::sync_file_system(log_dir).at(log_dir)? {
+        for segment in segments {
+            segment.sync_data()?;
+        }
+    }
+    Ok(())
 }

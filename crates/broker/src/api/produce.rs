@@ -32,7 +32,7 @@ use crate::api::request::memory::Budget;
 use crate::api::request::routing::{LeaderHints, hosted_partition};
 use crate::api::{Answer, Refusal, RequestContext};
 use crate::metrics::{TopicCounter, TopicCounts};
-use crate::partition::{Acks, AppendError, AppendOptions, Appended, Partition, ProduceError};
+use crate::partition::{Acks, AppendError, AppendOptions, Appended, FlushGroup, Partition, ProduceError};
 use crate::quotas::Meter;
 use crate::topic_creation::is_internal;
 use join::join;
@@ -199,6 +199,7 @@ async fn append_all(
         _ => None,
     };
     let mut topics = PendingTopics::with_capacity(request.topic_data.len());
+    let mut flushes = FlushGroup::default();
     for data in request.topic_data.iter().filter(|data| !data.partition_data.is_empty()) {
         let authorize = |name: &str| context.authorize(Operation::Write, Resource::topic(name));
         let topic = id_allowed.and_then(|()| find_topic(context, data, authorize));
@@ -206,7 +207,9 @@ async fn append_all(
         for partition in &data.partition_data {
             let written = match (acks, topic) {
                 (Err(code), _) | (_, Err(code)) => Err(code.into()),
-                (Ok(acks), Ok(topic)) => append(context, acks, topic, partition, verification.as_ref()).await,
+                (Ok(acks), Ok(topic)) => {
+                    append(context, acks, topic, partition, verification.as_ref(), &mut flushes).await
+                }
             };
             partitions.push((partition.index, written.map_err(|failure| failure.within(context.budget))));
         }
@@ -277,6 +280,7 @@ async fn append(
     topic: &TopicImage,
     data: &PartitionProduceData,
     verification: Option<&Verification>,
+    flushes: &mut FlushGroup,
 ) -> Result<Written, Failure> {
     let writable = context.image.mirrors.check_writable(topic.topic_id);
     writable.map_err(|error| Failure { message: Some(error.message), ..error.code.into() })?;
@@ -294,7 +298,10 @@ async fn append(
     }
     let options = AppendOptions { origin: Origin::Client, acks, leader_epoch: None };
     let appended = match schemas::Condition::of(context, topic) {
-        None => partition.append_from_client(&records, &options).await.map_err(Failure::from),
+        None => match partition.validate_from_client(&records, &options, None).await {
+            Ok(batch) => partition.append_in_group(batch, &options, None, flushes).map_err(Failure::from),
+            Err(error) => Err(error.into()),
+        },
         Some(condition) => Box::pin(condition.append(context, &partition, &records, &options)).await,
     };
     let appended = appended.map_err(|failure| failure.at(&partition))?;

@@ -18,7 +18,9 @@ use vltava_storage::{ReadLimits, StorageError, WarmRead};
 use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionEpoch, TimestampMs, mutation};
 
 use super::status::Event;
-use super::{Acks, AppendError, AppendOptions, Appended, Partition, ProduceError, Role, State, StreamWaker};
+use super::{
+    Acks, AppendError, AppendOptions, Appended, FlushGroup, Partition, ProduceError, Role, State, StreamWaker,
+};
 use crate::dirty_set::DirtySet;
 use crate::partition_config::PartitionConfig;
 
@@ -72,7 +74,7 @@ impl Partition {
     ) -> Result<Appended, AppendError> {
         let appended = self
             .validate_inline(records, options)
-            .and_then(|batch| self.append_validated(batch, options, |_, _, _| Ok(())));
+            .and_then(|batch| self.append_validated(batch, options, &mut FlushGroup::default(), |_, _, _| Ok(())));
         appended.inspect_err(|error| self.on_append_rejected(error))
     }
 
@@ -83,7 +85,9 @@ impl Partition {
         options: &AppendOptions,
     ) -> Result<Appended, ProduceError> {
         let batch = self.validate_inline(records, options)?;
-        self.append_validated(batch, options, |state, header, epoch| self.check_transaction(state, header, epoch))
+        self.append_validated(batch, options, &mut FlushGroup::default(), |state, header, epoch| {
+            self.check_transaction(state, header, epoch)
+        })
     }
 
     /// As [`Partition::append_as_leader`], but a transactional batch must be [verified](Partition::begin_verification),
@@ -133,7 +137,18 @@ impl Partition {
         options: &AppendOptions,
         expected_end: Option<Offset>,
     ) -> Result<Appended, ProduceError> {
-        let appended = self.append_validated(batch, options, |state, header, epoch| {
+        self.append_in_group(batch, options, expected_end, &mut FlushGroup::default())
+    }
+
+    /// As [`Partition::append_checked`], but leaves it to `group` to request the flush.
+    pub fn append_in_group(
+        self: &Arc<Self>,
+        batch: ValidatedBatch,
+        options: &AppendOptions,
+        expected_end: Option<Offset>,
+        group: &mut FlushGroup,
+    ) -> Result<Appended, ProduceError> {
+        let appended = self.append_validated(batch, options, group, |state, header, epoch| {
             if expected_end.is_some_and(|end| end != state.role.offsets().log_end_offset) {
                 return Err(ProduceError::Conflict);
             }
@@ -181,11 +196,13 @@ impl Partition {
         self: &Arc<Self>,
         batch: ValidatedBatch,
         options: &AppendOptions,
+        group: &mut FlushGroup,
         check: impl FnOnce(&mut State, &BatchHeader, LeaderEpoch) -> Result<(), E>,
     ) -> Result<Appended, E> {
+        let size = batch.header.size();
         let (appended, must_flush) = {
             let mut state = self.state.lock();
-            let leader_epoch = self.admit(&state, options, batch.header.size())?.leader_epoch();
+            let leader_epoch = self.admit(&state, options, size)?.leader_epoch();
             check(&mut state, &batch.header, leader_epoch)?;
             // The group coordinator writes a producer's offsets without sequence numbers.
             let has_sequence = options.origin == Origin::Client || !batch.header.is_transactional();
@@ -195,7 +212,7 @@ impl Partition {
             self.append(&mut state, batch, leader_epoch)?
         };
         if must_flush {
-            self.mark_dirty();
+            group.add(self, size);
         }
         Ok(appended)
     }

@@ -13,6 +13,9 @@ use vltava_types::Backoff;
 /// Longer than an append holds the lock.
 const MAX_WORKER_WAIT: Duration = Duration::from_millis(1);
 
+/// Also allows for a holder that has lost its core for a time slice.
+const MAX_COMMIT_WAIT: Duration = Duration::from_millis(4);
+
 /// Behind this many waiting threads, requests wait as tasks. Each would otherwise add a thread and its stack.
 const LONG_QUEUE: usize = 8;
 
@@ -37,6 +40,11 @@ impl<T> PartitionLock<T> {
 
     pub fn try_lock(&self) -> Option<MutexGuard<'_, T>> {
         self.value.try_lock()
+    }
+
+    /// Whether the lock stays held for longer than an append takes.
+    pub fn is_blocked(&self) -> bool {
+        self.value.is_locked() && self.value.try_lock_for(MAX_COMMIT_WAIT).is_none()
     }
 
     /// Polls instead of queuing, because a connection whose client does not read would keep its place in a queue.

@@ -233,6 +233,10 @@ impl Flushable for Partition {
         state.log.as_ref().filter(|_| is_here)?.begin_flush()
     }
 
+    fn is_blocked(&self) -> bool {
+        self.state.is_blocked()
+    }
+
     fn end_flush(&self, flush: &Flush) {
         let mut state = self.state.lock();
         let Some(log) = &mut state.log else { return };

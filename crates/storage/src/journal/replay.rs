@@ -173,12 +173,7 @@ impl<'a> Segments<'a> {
         if !targets.is_empty() {
             tracing::info!(log_dir = %self.log_dir.display(), segments = targets.len(), "replayed the journal");
         }
-        if !sync_together(self.log_dir, targets.len())? {
-            for target in targets {
-                target.file.sync_data()?;
-            }
-        }
-        Ok(())
+        sync_together(self.log_dir, &Vec::from_iter(targets.into_iter().map(|target| target.file)))
     }
 }
 

@@ -16,13 +16,16 @@ use vltava_host::{fs, task};
 use crate::StorageError;
 use crate::error::ignore_if_full;
 use crate::file::lazy_file::LazyFile;
-use crate::file::pacer::pause;
+use crate::file::pacer::{SYNC_BYTES, pause};
 use crate::file::tail::Budget;
 use crate::segment::Segment;
 
-/// A segment is written each time small appends have added this much. Its writeback starts too: otherwise a
-/// checkpoint would send a whole journal's worth of data to the disk at once, and commits would queue behind it.
-const STEP_BYTES: u64 = if cfg!(vltava_sim) { 2 << 10 } else { 512 << 10 };
+/// The bounds of [`step_bytes`].
+const MAX_STEP_BYTES: u64 = if cfg!(vltava_sim) { 2 << 10 } else { 512 << 10 };
+const MIN_STEP_BYTES: u64 = SYNC_BYTES as u64;
+
+/// The steps of all logs together. On average, half of that is dirty in the page cache.
+const DIRECTORY_STEP_BYTES: u64 = 128 * MAX_STEP_BYTES;
 
 /// A thread that has written due segments looks for more after this long. While it finds some, a commit wakes no thread.
 const ROUND_PAUSE: Duration = Duration::from_millis(4);
@@ -78,9 +81,10 @@ impl WriteBehind {
         }
     }
 
-    /// Call it for the bytes of each commit, because no sync of their segment will follow.
-    pub fn on_committed(&self, segment: &Arc<Segment>, positions: Range<u64>) {
-        let step = |position: u64| (position + u64::from(segment.write_phase)) / STEP_BYTES;
+    /// Call it for the bytes of each commit, because no sync of their segment will follow. The journal has entries of
+    /// `logs` logs.
+    pub fn on_committed(&self, segment: &Arc<Segment>, positions: Range<u64>, logs: usize) {
+        let step = |position: u64| (position + u64::from(segment.write_phase)) / step_bytes(logs);
         if step(positions.start) < step(positions.end) && !segment.is_due.swap(true, Ordering::AcqRel) {
             self.queues.lock().due.push(Arc::downgrade(segment));
             self.budget.needs_writing.notify_one();
@@ -178,5 +182,19 @@ impl WriteBehind {
             }
         }
         Ok(!due.is_empty())
+    }
+}
+
+/// A segment is written each time small appends have added this much, and its writeback starts. Otherwise a checkpoint, or the
+/// kernel after 30 seconds, would send all of it to the disk at once, and commits would queue behind it.
+fn step_bytes(logs: usize) -> u64 {
+    (DIRECTORY_STEP_BYTES / logs.next_power_of_two() as u64).clamp(MIN_STEP_BYTES, MAX_STEP_BYTES)
+}
+
+#[cfg(all(test, not(vltava_sim)))]
+mod tests {
+    #[test]
+    fn many_logs_are_written_back_in_smaller_steps() {
+        assert_eq!([0, 128, 200, 2_000].map(|logs| super::step_bytes(logs) >> 10), [512, 512, 256, 128]);
     }
 }

@@ -53,6 +53,11 @@ pub trait Flushable: Send + Sync + 'static {
     /// Called when the flush is on disk. Takes the lock, calls [`crate::Log::end_flush`], and wakes the tasks that wait
     /// for durability.
     fn end_flush(&self, flush: &Flush);
+
+    /// Whether the lock is held for longer than an append takes, as over a truncation. A commit does not wait for such a log.
+    fn is_blocked(&self) -> bool {
+        false
+    }
 }
 
 /// The flushing tasks of one log directory.
@@ -170,7 +175,12 @@ impl Flusher {
     /// Schedules a flush of the log, together with all others that are dirty by then. Never blocks, and may be called
     /// during a flush. A log is queued at most once.
     pub fn mark_dirty(&self, log: Arc<dyn Flushable>) {
-        self.shared.mark_dirty(log);
+        self.shared.mark_dirty([log]);
+    }
+
+    /// Like [`Flusher::mark_dirty`], but no commit begins with only some of the logs.
+    pub fn mark_all_dirty(&self, logs: impl IntoIterator<Item = Arc<dyn Flushable>>) {
+        self.shared.mark_dirty(logs);
     }
 
     /// Whether the directory failed.
@@ -204,12 +214,12 @@ impl Shared {
         self.journal.as_ref().is_some_and(|journal| journal.journal_dir().is_none() && journal.has_spare_file())
     }
 
-    fn mark_dirty(&self, log: Arc<dyn Flushable>) {
+    fn mark_dirty(&self, logs: impl IntoIterator<Item = Arc<dyn Flushable>>) {
         if self.has_failed() {
             return;
         }
         let mut commits = self.commits.lock();
-        commits.dirty.insert(log);
+        logs.into_iter().for_each(|log| commits.dirty.insert(log));
         self.wake_committer(commits);
     }
 
@@ -338,7 +348,7 @@ async fn sync_logs(shared: Arc<Shared>, lane: Arc<Lane>) {
             lane.queue.lock().finish(&request.log, matches!(synced, Ok(true)));
             match synced {
                 // Only now, because a commit skips the logs in the queue.
-                Ok(true) => shared.mark_dirty(request.log),
+                Ok(true) => shared.mark_dirty([request.log]),
                 Ok(false) => {}
                 Err(error) => {
                     drop(request);

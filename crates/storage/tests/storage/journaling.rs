@@ -2,6 +2,7 @@
 //! real ones.
 
 mod damage;
+mod flusher;
 mod growth;
 mod volume;
 

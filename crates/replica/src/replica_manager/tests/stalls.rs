@@ -5,14 +5,14 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use vltava_host::task;
-use vltava_protocol::batch::BatchBuilder;
+use vltava_protocol::batch::{BatchBuilder, Origin};
 use vltava_storage::{LogCheckpoint, PartitionName};
 use vltava_types::{BrokerId, Offset, TimestampMs};
 
 use super::cluster::{Cluster, append, batch, partition_of, produce, read_all, until};
 use super::disks::hang_disk_of;
 use super::shutdown::hold;
-use crate::partition::Acks;
+use crate::partition::{Acks, AppendOptions, FlushGroup};
 
 /// More than the runtime has workers.
 const WAITING_PRODUCERS: usize = 8;
@@ -98,4 +98,24 @@ async fn a_truncation_does_not_hold_up_the_other_partitions_of_its_stream() {
     drop(lock);
     produce(&cluster.leader(diverged).await, &["c"]).await.expect("both are in sync");
     cluster.until_equal(diverged, &["a", "c"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commits_do_not_wait_for_the_lock_of_a_dirty_partition() {
+    let cluster = Cluster::start(1, &[]).await;
+    let locked = cluster.leader(partition_of(cluster.create_topic("locked", &[&[1]], &[]))).await;
+    let other = cluster.leader(partition_of(cluster.create_topic("other", &[&[1]], &[]))).await;
+    let options = AppendOptions { origin: Origin::Client, acks: Acks::All, leader_epoch: None };
+    let (mut group, mut appends) = (FlushGroup::default(), Vec::new());
+    for partition in [&locked, &other] {
+        let batch = partition.validate_from_client(&batch(&["a"]), &options, None).await.expect("valid");
+        appends.push(partition.append_in_group(batch, &options, None, &mut group).expect("appended"));
+    }
+    let partition = Arc::clone(&locked);
+    let lock = hold(move |wait| _ = partition.with_log(|_, _| wait())).await;
+    drop(group);
+    let acknowledged = tokio::time::timeout(LONGEST_STALL, other.wait_for_acks(Acks::All, &appends[1]));
+    assert_eq!(acknowledged.await, Ok(Ok(())));
+    drop(lock);
+    assert_eq!(locked.wait_for_acks(Acks::All, &appends[0]).await, Ok(()));
 }

@@ -1,5 +1,5 @@
 //! A mutation test for the storage crate's syncs. It disables each sync site in turn, and expects a script or a seed to
-//! fail. [`EXEMPTIONS`] lists the exceptions.
+//! fail. [`EXEMPTIONS`] lists the exceptions. `VLTAVA_SYNC_SITES` selects the sites whose `path:line` contains one of its words.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -183,7 +183,12 @@ fn evaluate(site: &SyncSite, scripts: &[Script]) -> Result<String, String> {
 fn disabling_any_sync_is_detected() {
     let scripts: Vec<Script> = scripts::ALL.iter().map(|script| (*script, scripts::sites(*script))).collect();
     let of_scripts = scripts.iter().flat_map(|(_, sites)| sites.clone());
-    let all: BTreeSet<SyncSite> = of_scripts.chain(sites()).filter(|site| site.path().starts_with("storage")).collect();
+    let words = std::env::var("VLTAVA_SYNC_SITES").unwrap_or_default();
+    let is_selected = |site: &SyncSite| {
+        site.path().starts_with("storage") && words.split(' ').any(|word| site.to_string().contains(word))
+    };
+    let all: BTreeSet<SyncSite> = of_scripts.chain(sites()).filter(is_selected).collect();
+    assert!(!all.is_empty(), "no site is selected");
     let left = Mutex::new(all.into_iter());
     let next = || left.lock().expect("the lock is not poisoned").next();
     let undetected = Mutex::new(vec![]);

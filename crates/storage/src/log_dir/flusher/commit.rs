@@ -117,8 +117,9 @@ impl Group {
     /// Begins the flushes of the dirty logs, and queues those that do not go to the journal for a sync of their own files.
     fn prepare(&mut self, shared: &Shared, has_waited: bool) {
         for log in self.dirty.drain(..) {
-            // A commit would repeat the bytes that are being synced.
-            if shared.syncs.queue.lock().contains(&log) {
+            // A commit would repeat the bytes that are being synced. A blocked log returns once its lock is free.
+            let is_syncing = shared.syncs.queue.lock().contains(&log);
+            if is_syncing || log.is_blocked() {
                 shared.request_sync(log, true);
                 continue;
             }
@@ -158,6 +159,8 @@ impl Group {
         }
         for ((log, has_new_epochs), flush) in members {
             match commit {
+                // A later flush repeats its bytes.
+                Commit::Durable if log.is_blocked() => shared.request_sync(log, true),
                 Commit::Durable => {
                     log.end_flush(&flush);
                     if has_new_epochs {
@@ -165,7 +168,7 @@ impl Group {
                     }
                 }
                 Commit::NoSpace => shared.request_sync(log, false),
-                Commit::Stale => shared.mark_dirty(log),
+                Commit::Stale => shared.mark_dirty([log]),
             }
         }
     }

@@ -1,0 +1,66 @@
+//! The flusher's commits.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use vltava_storage::{Flushable, Flusher};
+
+use super::*;
+
+struct Partition {
+    log: Mutex<Log>,
+    /// The answers of `is_blocked`, and then false.
+    blocks: Mutex<std::slice::Iter<'static, bool>>,
+    is_durable: Notify,
+}
+
+impl Flushable for Partition {
+    fn begin_flush(&self, _log_dir: &Path) -> Option<Flush> {
+        self.log.lock().begin_flush()
+    }
+
+    fn end_flush(&self, flush: &Flush) {
+        assert_eq!(self.log.lock().end_flush(flush), Offset(2));
+        self.is_durable.notify_one();
+    }
+
+    fn is_blocked(&self) -> bool {
+        self.blocks.lock().next() == Some(&true)
+    }
+}
+
+/// The flushes until one append to each log is durable.
+async fn flushes(logs: i32, blocks: &'static [bool]) -> usize {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let (log_dir, _) = start(root.path()).await;
+    let partition = |index| {
+        let name = PartitionName::new("orders", PartitionIndex(index));
+        let mut log = log_dir.create(&name, TopicId::from_random([1; 16]), Arc::default()).expect("created");
+        log.set_journaled(true);
+        append(&mut log, 1, 0);
+        log.flush().expect("the epochs are written");
+        append(&mut log, 1, 0);
+        Arc::new(Partition { log: Mutex::new(log), blocks: Mutex::new(blocks.iter()), is_durable: Notify::new() })
+    };
+    let (partitions, flushes) = (Vec::from_iter((1..=logs).map(partition)), Arc::new(AtomicUsize::new(0)));
+    let counted = Arc::clone(&flushes);
+    let on_flushed = move |_| _ = counted.fetch_add(1, Ordering::Relaxed);
+    let flusher = Flusher::start_with_journal(&log_dir, 2, on_flushed, |error| panic!("{error}"));
+    flusher.mark_all_dirty(partitions.iter().map(|partition| Arc::clone(partition) as Arc<dyn Flushable>));
+    for partition in &partitions {
+        partition.is_durable.notified().await;
+    }
+    flushes.load(Ordering::Relaxed)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn logs_that_are_marked_together_share_a_commit() {
+    assert_eq!(flushes(10, &[]).await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_log_that_is_blocked_before_or_after_its_commit_becomes_durable_later() {
+    assert_eq!(flushes(1, &[true]).await, 1);
+    assert_eq!(flushes(1, &[false, true]).await, 2);
+}
