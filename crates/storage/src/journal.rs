@@ -70,6 +70,7 @@ use vltava_host::{fs, task};
 use vltava_types::{DirectoryId, Offset, TopicId};
 
 use crate::error::AtPath;
+use crate::file::device_of;
 use crate::file::lazy_file::LazyFile;
 use crate::file::tail::Chunk;
 use crate::segment::Segment;
@@ -247,7 +248,7 @@ impl Journal {
                 name: "every-5-minutes",
                 log_dir = %self.log_dir.display(),
                 "the journal is full most of the time, so writes are slower; {}",
-                self.space().remedy(self.log_count())
+                if is_buffer_full && logs == 0 { size::OVERLOAD_REMEDY } else { self.space().remedy(self.log_count()) }
             );
         }
     }
@@ -428,8 +429,11 @@ fn sync_together(log_dir: &Path, segments: &[impl Borrow<LazyFile>]) -> Result<(
         let batch = fs::SyncBatch::new(&directory).at(log_dir)?;
         segments.try_for_each(|segment| batch.add(&*segment.descriptor()?).at(segment.path()))?;
         batch.finish().at(log_dir)?;
-    } else if segments.len() <= FEW || !fs::sync_file_system(log_dir).at(log_dir)? {
-        for segment in segments {
+    } else {
+        let (is_synced, device) =
+            (FEW < segments.len() && fs::sync_file_system(log_dir).at(log_dir)?, device_of(log_dir));
+        let is_elsewhere = |segment: &LazyFile| device_of(segment.path()).is_some_and(|other| Some(other) != device);
+        for segment in segments.filter(|segment| !is_synced || is_elsewhere(segment)) {
             segment.sync_data()?;
         }
     }

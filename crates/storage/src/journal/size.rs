@@ -26,6 +26,9 @@ const OWN_VOLUME_FREE_SPACE_FACTOR: u64 = 4;
 /// A file shrinks once it has not [needed](is_needed) its size for this long.
 const SHRINK_AFTER: Duration = Duration::from_secs(if cfg!(vltava_sim) { 0 } else { 300 });
 
+/// What the operator can do if larger files would not help.
+pub(super) const OVERLOAD_REMEDY: &str = "use a faster disk, or spread the partitions over more disks or brokers";
+
 /// The space that is available to a journal.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Space {
@@ -55,7 +58,7 @@ impl Space {
         } else if would_grow(Self { allows_large_files: true, ..self }) {
             "run `vltava features upgrade`, so that it can grow"
         } else {
-            "use a faster disk, or spread the partitions over more disks or brokers"
+            OVERLOAD_REMEDY
         }
     }
 }

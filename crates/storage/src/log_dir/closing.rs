@@ -14,6 +14,7 @@ use vltava_host::fs;
 
 use super::LogDir;
 use crate::error::{AtPath, ignore_if_full};
+use crate::file::device_of;
 use crate::file::names::SNAPSHOT_SUFFIX;
 use crate::file::staged::Stager;
 use crate::segment::transaction_index::{StagedIndexes, entries_of};
@@ -49,7 +50,6 @@ impl LogDir {
 
 impl Closing<'_> {
     fn close_together(&mut self) -> Result<(), StorageError> {
-        // A log's directory may be a link to another file system, or a mount point.
         let device = device_of(&self.log_dir.path);
         let takes_part = |log: &Log| !log.is_closed() && device_of(&log.directory) == device;
         let open = self.logs.iter().map(|(log, _)| takes_part(log).then_some(())).collect();
@@ -114,8 +114,4 @@ impl Closing<'_> {
 
 fn is_snapshot(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == SNAPSHOT_SUFFIX)
-}
-
-fn device_of(path: &Path) -> Option<u64> {
-    fs::file_id(&fs::metadata(path).ok()?).map(|(device, _)| device)
 }

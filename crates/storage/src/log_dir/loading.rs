@@ -22,6 +22,7 @@ use vltava_types::{LeaderEpoch, Offset};
 use super::relocation::{self, DuplicateLog};
 use super::{Entry, FAILED_FILE, LogDir};
 use crate::error::AtPath;
+use crate::file::device_of;
 use crate::file::names::LOG_SUFFIX;
 use crate::log::LogOptions;
 use crate::log::recovery::drop_caches;
@@ -181,8 +182,9 @@ impl LogDir {
             })
             .collect();
         let is_flushed = flushes.len() > FEW && self.flush_together(flushes.iter().map(|(_, flush)| flush))?;
+        let device = device_of(&self.path);
         for (log, flush) in flushes {
-            match if is_flushed { Ok(()) } else { flush.run() } {
+            match if is_flushed && device_of(log.directory()) == device { Ok(()) } else { flush.run() } {
                 Ok(()) => {
                     log.end_flush(&flush);
                     log.close_files();
