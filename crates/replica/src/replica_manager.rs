@@ -535,6 +535,12 @@ impl ReplicaManager {
         self.closer.close_all().await
     }
 
+    /// Whether a lack of space or file descriptors has made [`ReplicaManager::shut_down`] unclean.
+    #[must_use]
+    pub fn was_full_at_shutdown(&self) -> bool {
+        self.closer.was_full()
+    }
+
     /// A number that grows while [`ReplicaManager::shut_down`] makes progress.
     #[must_use]
     pub fn shutdown_steps(&self) -> u64 {

@@ -109,7 +109,7 @@ struct RunningBroker {
     lifecycle: Lifecycle,
     /// The task that opens the listeners to clients; see [`open_when_running`].
     opening: JoinHandle<()>,
-    /// Ends with the start of a shutdown, which takes replicas offline on purpose.
+    /// Ends before a shutdown closes the logs, which makes their replicas offline.
     warnings: JoinHandle<()>,
 }
 
@@ -293,7 +293,7 @@ impl Node {
         let _ = self.try_stop().await;
     }
 
-    /// [`Node::stop`], with an error if a log directory fails meanwhile.
+    /// [`Node::stop`], with an error if a log directory fails meanwhile or is too full to be closed.
     pub async fn try_stop(mut self) -> anyhow::Result<()> {
         let failed_disks = |broker: &Option<RunningBroker>| {
             let disks = broker.iter().flat_map(|broker| broker.replicas.disks());
@@ -340,6 +340,8 @@ impl Node {
         self.quorum.shutdown().await;
         self.listeners.tasks.iter().for_each(JoinHandle::abort);
         anyhow::ensure!(failed_disks(&self.broker) == failed_before, "a log directory failed during the shutdown");
+        let was_full = self.broker.is_some_and(|broker| broker.replicas.was_full_at_shutdown());
+        anyhow::ensure!(!was_full, "a log directory lacked the space or the file descriptors for a clean shutdown");
         Ok(())
     }
 }

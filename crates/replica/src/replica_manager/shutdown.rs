@@ -7,7 +7,7 @@
 //! 4. The logs that were queued for deletion are deleted. After a crash here, the next start finds them unclaimed.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use vltava_host::task;
 use vltava_storage::{LoadedLog, Log, LogDir, PartitionName, StorageError};
@@ -33,6 +33,7 @@ pub(super) struct LogCloser {
     remover: Arc<LogRemover>,
     checkpointer: Arc<Checkpointer>,
     steps: AtomicU64,
+    was_full: AtomicBool,
 }
 
 /// The logs of one directory, taken out of service.
@@ -71,6 +72,7 @@ impl LogCloser {
             remover: Arc::clone(remover),
             checkpointer: Arc::clone(checkpointer),
             steps: AtomicU64::new(0),
+            was_full: AtomicBool::new(false),
         })
     }
 
@@ -90,7 +92,7 @@ impl LogCloser {
         .await;
         let closer = Arc::clone(self);
         let close = move |mut logs: DirectoryLogs| {
-            let is_clean = closer.close_directory(&mut logs).inspect_err(|error| logs.disk.on_error(error));
+            let is_clean = closer.close_directory(&mut logs).inspect_err(|error| closer.on_error(&logs.disk, error));
             closer.on_progress();
             (is_clean.unwrap_or(false), logs.unwanted)
         };
@@ -109,6 +111,16 @@ impl LogCloser {
         })
         .await;
         is_clean
+    }
+
+    /// Whether a lack of space or file descriptors has kept a directory from being closed.
+    pub fn was_full(&self) -> bool {
+        self.was_full.load(Ordering::Relaxed)
+    }
+
+    fn on_error(&self, disk: &Disk, error: &StorageError) {
+        self.was_full.fetch_or(error.is_full(), Ordering::Relaxed);
+        disk.on_error(error);
     }
 
     fn on_progress(&self) {
@@ -171,7 +183,7 @@ impl LogCloser {
         let names = kept.iter().map(|kept| &kept.partition).chain(unwanted.iter().map(|unwanted| &unwanted.partition));
         for (partition, outcome) in names.zip(&outcomes) {
             if let Err(error) = outcome {
-                disk.on_error(error);
+                self.on_error(disk, error);
                 tracing::error!(%partition, %error, "closing the log failed");
             }
         }
