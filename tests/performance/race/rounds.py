@@ -17,13 +17,15 @@ from .tools import Tools
 
 #: A broker creates a log before it leads the partition. A producer that came sooner would back off.
 LEADER_START_SECONDS = 0.2
+#: Kafka's followers may wait for `replica.fetch.backoff.ms` before they fetch a new partition.
+FOLLOWER_START_SECONDS = 1.5
 
 
 def measure(tools: Tools, brokers: Brokers, case: Case) -> Sample:
     with new_topic(brokers, Load(case.name, case.title, partitions=case.partitions)) as topic:
         wait_for(f"the logs of {topic}",
                  lambda: len(brokers.partition_directories(topic)) == case.partitions * brokers.size)
-        time.sleep(LEADER_START_SECONDS)
+        time.sleep(FOLLOWER_START_SECONDS if brokers.is_kafka and brokers.size > 1 else LEADER_START_SECONDS)
         target = brokers.cluster.bootstrap, topic, case.records
         if case.name == CONSUMER.name:
             tools.produce(*target, case.producer_options)

@@ -74,6 +74,7 @@ async def measure(brokers: Brokers, load: str, shape: Shape, disk: str) -> None:
         has_goals = (brokers.system, shape.brokers, disk) == (FLUSH, 1, SLOW)
         table = await steady.measure(brokers, producer, shape.mb_per_second * 1e6, shape.seconds, has_goals)
     print(f"### {title}\n{table}\n", flush=True)
+    brokers.require_healthy(producer.topic)
     checked = producer.ledger.check(brokers.cluster)
     brokers.cluster.assert_no_panic()
     print(f"All {checked:,} acknowledged batches are at their offsets, unchanged.\n", flush=True)

@@ -34,7 +34,6 @@ async def measure(brokers: Brokers, producer: Producer, bytes_per_second: float,
             await restore_leaders(producer)
             phases.append((began, time.monotonic(), cells))
             await asyncio.sleep(pause_seconds)
-    brokers.require_healthy(producer.topic)
     for began, ended, cells in phases:
         meanwhile = [write for write in writes if began <= write.due < ended]
         cells |= {name: number(latency_ms(meanwhile, percentile)) for name, percentile in PERCENTILES.items()}

@@ -22,7 +22,6 @@ async def measure(brokers: Brokers, producer: Producer, bytes_per_second: float,
     elapsed, cpu = time.monotonic() - began, cpu_seconds(*brokers.pids) - cpu_before
     per_broker = {name: (total - before[name]) / elapsed / brokers.size
                   for name, total in device.counters(brokers.log_dir).items()}
-    brokers.require_healthy(producer.topic)
     carried, p99 = sum(write.size_bytes for write in writes) / elapsed, latency_ms(writes, 99)
 
     def judged(value: float, is_met: bool) -> str:
