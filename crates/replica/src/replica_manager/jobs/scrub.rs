@@ -21,6 +21,9 @@ use crate::replica_manager::local_broker::LocalBroker;
 
 const LOG_TARGET: &str = "vltava_replica::replica_manager::scrub";
 
+/// Half of what a basic cloud volume allows.
+const MAX_DEFAULT_BYTES_PER_SECOND: f64 = (64 << 20) as f64;
+
 const RATE_CONFIG: &str = "vltava.scrub.bytes.per.second";
 
 /// Bytes read at a time.
@@ -169,7 +172,7 @@ fn bytes_per_second(config: &BrokerConfig, stored_bytes: u64, interval: Duration
     if config.properties.contains_key(RATE_CONFIG) {
         rate
     } else {
-        rate.max(2.0 * stored_bytes as f64 / interval.as_secs_f64())
+        rate.max((2.0 * stored_bytes as f64 / interval.as_secs_f64()).min(MAX_DEFAULT_BYTES_PER_SECOND))
     }
 }
 
@@ -187,9 +190,12 @@ mod tests {
 
     #[test]
     fn only_the_default_rate_follows_the_stored_bytes() {
-        for (configured, stored_bytes, expected) in
-            [(None, 1 << 20, 4 << 20), (None, 1 << 35, 64 << 20), (Some("1000"), 1 << 35, 1000)]
-        {
+        for (configured, stored_bytes, expected) in [
+            (None, 1 << 20, 4 << 20),
+            (None, 1 << 34, 32 << 20),
+            (None, 1 << 40, 64 << 20),
+            (Some("1000"), 1 << 35, 1000),
+        ] {
             let properties = [("node.id", "1")].into_iter().chain(configured.map(|rate| (RATE_CONFIG, rate)));
             let properties = properties.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
             let config = BrokerConfig::from_properties(&properties, "localhost").unwrap().config;
