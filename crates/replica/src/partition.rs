@@ -120,6 +120,7 @@ pub struct Partition {
     /// The last leader epoch that the controller has ended by a handover. A slow disk may hold the partition lock.
     handed_over_in: AtomicI32,
     traffic: Traffic,
+    read_bytes: AtomicU64,
 }
 
 /// What clients wrote and read since this replica was opened.
@@ -281,6 +282,7 @@ impl Partition {
             watchers: watcher::Watchers::default(),
             handed_over_in: AtomicI32::new(LeaderEpoch::NONE.value()),
             traffic: Traffic::default(),
+            read_bytes: AtomicU64::new(0),
         });
         if is_unflushed {
             // Recovery could not flush because the disk was full, and no append may follow to trigger a flush.

@@ -12,6 +12,7 @@ use vltava_protocol::messages::{DescribeTopicPartitionsRequest, DescribeTopicPar
 use vltava_types::{BrokerId, ErrorCode, PartitionIndex};
 
 use crate::api::list_partition_reassignments::hide_new_replicas;
+use crate::api::metadata::MAX_ENTRIES_ON_WORKER;
 use crate::api::request::access::{Access, AccessContext};
 use crate::topic_creation::{is_internal, is_valid_name};
 
@@ -45,6 +46,10 @@ pub async fn handle(
         names.into_iter().partition(|name| context.authorize(Operation::Describe, Resource::topic(name)).is_ok())
     };
 
+    let known = names.iter().filter_map(|name| image.topic_by_name(name)).take(MAX_ENTRIES_ON_WORKER);
+    if MAX_ENTRIES_ON_WORKER < known.map(|topic| 1 + topic.partitions.len()).sum::<usize>() {
+        context.budget.take_thread().await;
+    }
     let mut remaining = limit;
     let mut topics = vec![];
     let mut next_cursor = None;

@@ -30,7 +30,9 @@ use crate::api::request::memory::ENTRY_BYTES;
 use crate::api::request::routing::{LeaderHints, isolation, node_endpoints};
 use crate::api::{Answer, Piece, Refusal, RequestContext};
 use crate::config::ReplicaSelector;
-use crate::fetch::sessions::{PartitionKey, PartitionUpdate, Plan, PlanKind, Position, SessionRequest, TopicKey, View};
+use crate::fetch::sessions::{
+    MetadataVersion, PartitionKey, PartitionUpdate, Plan, PlanKind, Position, SessionRequest, TopicKey, View,
+};
 use crate::metrics::{TopicCounter, TopicCounts};
 use crate::partition::Isolation;
 use crate::quotas::Meter;
@@ -261,7 +263,7 @@ fn session_request(context: &AccessContext<'_>, limits: &Limits, request: FetchR
         partitions: partitions.collect(),
         forgotten: forgotten.collect(),
         view: context.broker.replicas.has_lease().then(|| View {
-            image: context.image.offset,
+            metadata: MetadataVersion::of(&context.image),
             address: context.connection.peer.ip(),
             version,
             isolation: limits.isolation,
@@ -301,6 +303,7 @@ fn respond(context: &RequestContext<'_>, limits: &Limits, plan: &Plan, targets: 
         let topic = responses.last_mut().expect("one was pushed for this partition's topic");
         topic.partitions.push(describe(context, limits, key.partition, target, &mut hints));
         records.extend(target.records());
+        target.partition.iter().for_each(|partition| partition.on_fetched(target.record_bytes()));
     }
     let mut response = make!(FetchResponse { session_id: outcome.session_id, responses });
     if context.version >= 16 {

@@ -96,6 +96,7 @@ pub async fn handle(context: &AccessContext<'_>, request: ListOffsetsRequest) ->
         };
         let entries = Vec::from_iter(entries);
         for chunk in entries.chunks(if is_tiered { CONCURRENT_REMOTE_LOOKUPS } else { 1 }) {
+            tokio::task::coop::consume_budget().await;
             if let [(index, asked)] = chunk {
                 partitions.push(answer(*index, asked).await);
             } else {

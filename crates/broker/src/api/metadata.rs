@@ -31,7 +31,7 @@ const CREATION_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_CREATED_AT_ONCE: usize = 200;
 
 /// Describing more topics and partitions takes over a millisecond.
-const MAX_ENTRIES_ON_WORKER: usize = 1000;
+pub(super) const MAX_ENTRIES_ON_WORKER: usize = 1000;
 
 pub const ACCESS: Access<MetadataRequest> = Access::per_resource(&[
     (Operation::Describe, ResourceType::Topic),

@@ -205,6 +205,10 @@ async fn append_all(
         let topic = id_allowed.and_then(|()| find_topic(context, data, authorize));
         let mut partitions = Vec::with_capacity(data.partition_data.len());
         for partition in &data.partition_data {
+            if !topics.is_empty() || !partitions.is_empty() {
+                // A request for thousands of partitions takes turns with other connections.
+                tokio::task::coop::consume_budget().await;
+            }
             let written = match (acks, topic) {
                 (Err(code), _) | (_, Err(code)) => Err(code.into()),
                 (Ok(acks), Ok(topic)) => {

@@ -8,13 +8,14 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use smallvec::SmallVec;
+use vltava_metadata::ClusterImage;
 use vltava_security::Principal;
-use vltava_types::{ErrorCode, MetadataOffset, Offset, TimestampMs, TopicId, TopicPartition};
+use vltava_types::{ErrorCode, Offset, TimestampMs, TopicId, TopicPartition};
 
 use crate::partition::{Isolation, Watcher};
 use session::Session;
@@ -74,14 +75,31 @@ pub struct SessionRequest {
 /// What decides the result of a read, besides the partition's state and the client's position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct View {
-    /// Stands for the topics, their replicas and the ACLs.
-    pub image: MetadataOffset,
+    pub metadata: MetadataVersion,
     /// ACLs may name hosts, and a session may move to another connection.
     pub address: IpAddr,
     pub version: i16,
     pub isolation: Isolation,
     pub client_rack: Option<Arc<str>>,
 }
+
+/// Equal for images that share their topics, brokers and ACLs. It keeps none of them alive.
+#[derive(Clone, Debug)]
+pub struct MetadataVersion([Weak<dyn Send + Sync>; 3]);
+
+impl MetadataVersion {
+    pub fn of(ClusterImage { topics, brokers, acls, .. }: &ClusterImage) -> Self {
+        Self([Arc::downgrade(topics) as _, Arc::downgrade(brokers) as _, Arc::downgrade(acls) as _])
+    }
+}
+
+impl PartialEq for MetadataVersion {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.iter().zip(&other.0).all(|(own, other)| own.ptr_eq(other))
+    }
+}
+
+impl Eq for MetadataVersion {}
 
 /// The partitions to read for a request.
 pub struct Plan {

@@ -137,17 +137,29 @@ impl Partition {
 
     /// [`Partition::fetch_warm`] without the aborted transactions.
     pub fn read_warm(&self, request: &ReadRequest) -> Result<Option<ReadResult>, ErrorCode> {
-        Ok(self.fetch_warm(request)?.map(|fetched| fetched.read))
+        Ok(self.fetch_warm(request)?.map(|fetched| fetched.read).inspect(|read| self.on_fetched(read.record_bytes())))
     }
 
     /// Reads for a client into memory. May wait for the disk.
     pub fn fetch(&self, request: &ReadRequest) -> Result<FetchResult, ErrorCode> {
-        self.fetch_blocking(request, usize::MAX)
+        self.fetch_blocking(request, usize::MAX).inspect(|fetched| self.on_fetched(fetched.read.record_bytes()))
     }
 
     /// Like [`Partition::fetch`], but a long run of records is returned as a file region once it is verified.
     pub fn fetch_cold(&self, request: &ReadRequest) -> Result<FetchResult, ErrorCode> {
         self.fetch_blocking(request, MIN_COLD_REGION_BYTES)
+    }
+
+    /// Counts bytes that a client gets. [`Partition::fetch_warm`] and [`Partition::fetch_cold`] leave that to their caller,
+    /// because a waiting request may read records twice.
+    pub fn on_fetched(&self, bytes: usize) {
+        self.traffic.fetched_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// The bytes that were read from the local log for clients, whether or not they were sent.
+    #[doc(hidden)]
+    pub fn read_bytes(&self) -> u64 {
+        self.read_bytes.load(Ordering::Relaxed)
     }
 
     fn fetch_blocking(&self, request: &ReadRequest, min_region_bytes: usize) -> Result<FetchResult, ErrorCode> {
@@ -180,6 +192,7 @@ impl Partition {
     /// Reads into memory, for a caller that inspects the batches. A read from the disk does not block the calling thread.
     pub async fn fetch_copied(self: &Arc<Self>, request: ReadRequest) -> Result<FetchResult, ErrorCode> {
         if let Some(fetched) = self.fetch_without_waiting(&request, usize::MAX)? {
+            self.on_fetched(fetched.read.record_bytes());
             return Ok(fetched);
         }
         let partition = Arc::clone(self);
@@ -233,7 +246,7 @@ impl Partition {
             Some(end_offset) => reader.aborted_transactions(request.offset..end_offset)?,
             None => vec![],
         };
-        self.traffic.fetched_bytes.fetch_add(read.record_bytes() as u64, Ordering::Relaxed);
+        self.read_bytes.fetch_add(read.record_bytes() as u64, Ordering::Relaxed);
         Ok(FetchResult { read, aborted, is_pending: false })
     }
 

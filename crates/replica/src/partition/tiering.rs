@@ -359,7 +359,6 @@ impl Partition {
         let found = reader.read(&partition, tier, request.offset, limits)?;
         let is_pending = found.is_none();
         let RemoteRead { records, aborted } = found.unwrap_or_default();
-        self.traffic.fetched_bytes.fetch_add(records.len() as u64, Ordering::Relaxed);
         let aborted = if is_filtered { aborted } else { vec![] };
         Ok(FetchResult { read: ReadResult { records, ..read }, aborted, is_pending })
     }

@@ -30,8 +30,8 @@ const URGENT_DOWNLOADS: usize = 4;
 /// A response is full once the next batch of this many partitions has not fit. Finding a batch takes file reads.
 const MAX_MISFITS: usize = 8;
 
-/// A response is also full after this many bytes of cold reads. That bounds its wait for the disk, and the pages that
-/// must stay cached until it is sent.
+/// After this many bytes of cold reads, a response takes only warm records. That bounds its wait for the disk, and the
+/// pages that must stay cached until it is sent.
 const MAX_COLD_BYTES: usize = 16 << 20;
 
 /// A request yields its thread after about as much work as copying this many bytes.
@@ -56,6 +56,7 @@ pub struct Reading<'a> {
     max_copied_bytes: usize,
     must_report: bool,
     misfits: usize,
+    /// A partition whose cold records were left out counts with its limit, which bounds the searches.
     cold_bytes: usize,
     /// Since the request last yielded.
     work_bytes: usize,
@@ -192,7 +193,10 @@ impl<'a> Reading<'a> {
             target.read(broker, self.limits, allowance).await;
             self.outdated.remove(&index);
             self.work_bytes += target.copied_bytes();
-            self.cold_bytes += if target.was_cold { target.found_bytes } else { 0 };
+            if target.was_cold {
+                self.cold_bytes +=
+                    if allowance.may_block { target.found_bytes } else { bytes(target.position.max_bytes) };
+            }
         }
         self.on_read(index, allowance);
     }
@@ -202,12 +206,13 @@ impl<'a> Reading<'a> {
     fn allowance(&self, target: &Target) -> Allowance {
         let Totals { found_bytes, copied_bytes, .. } = self.totals;
         let at_least_one_batch = found_bytes == 0 || target.found_bytes > 0;
-        let is_full = !at_least_one_batch && (self.misfits >= MAX_MISFITS || self.cold_bytes >= MAX_COLD_BYTES);
+        let is_full = !at_least_one_batch && (self.misfits >= MAX_MISFITS || self.cold_bytes >= self.limits.max_bytes);
         Allowance {
             records: if is_full { 0 } else { self.limits.max_bytes.saturating_sub(found_bytes) },
             // Other requests may have used up memory meanwhile.
             copied: self.max_copied_bytes.saturating_sub(copied_bytes).min(self.context.broker.unsent_records.share()),
             at_least_one_batch,
+            may_block: at_least_one_batch || self.cold_bytes < MAX_COLD_BYTES,
         }
     }
 

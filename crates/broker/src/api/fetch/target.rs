@@ -46,6 +46,8 @@ pub struct Allowance {
     pub records: usize,
     pub copied: usize,
     pub at_least_one_batch: bool,
+    /// Otherwise cold records are left for a later request.
+    pub may_block: bool,
 }
 
 impl Target {
@@ -148,7 +150,7 @@ impl Target {
     /// Reads from the client's position.
     pub async fn read(&mut self, broker: &Broker, limits: &Limits, allowance: Allowance) {
         let request = self.request(limits, allowance);
-        let Some(read) = self.fetch(broker, request).await else { return };
+        let Some(read) = self.fetch(broker, request, allowance.may_block).await else { return };
         self.is_pending = read.as_ref().is_ok_and(|read| read.is_pending);
         (self.found_bytes, self.next_offset, self.has_backlog) = (0, request.offset, false);
         self.result = read.map(|FetchResult { read, aborted, .. }| {
@@ -177,7 +179,9 @@ impl Target {
             last_fetched_epoch: None,
             ..whole
         };
-        let Some(Ok(FetchResult { read, .. })) = self.fetch(broker, request).await else { return false };
+        let Some(Ok(FetchResult { read, .. })) = self.fetch(broker, request, allowance.may_block).await else {
+            return false;
+        };
         self.on_found(&read, limits.isolation);
         // A response ends with its segment, so after a roll no further append can add to it.
         (read.leader_epoch, read.log_start_offset) == before
@@ -209,12 +213,20 @@ impl Target {
     }
 
     /// `None` if there is no replica to read.
-    async fn fetch(&mut self, broker: &Broker, request: ReadRequest) -> Option<Result<FetchResult, ErrorCode>> {
+    async fn fetch(
+        &mut self,
+        broker: &Broker,
+        request: ReadRequest,
+        may_block: bool,
+    ) -> Option<Result<FetchResult, ErrorCode>> {
         let partition = self.partition.as_ref()?;
         let warm = partition.fetch_warm(&request).transpose();
         self.was_cold = warm.is_none();
         if warm.is_some() {
             return warm;
+        }
+        if !may_block {
+            return partition.fetch_warm(&ReadRequest { max_bytes: 0, ..request }).transpose();
         }
         let (disk, partition) = (partition.disk(), Arc::clone(partition));
         let unsent_records = broker.unsent_records.clone();

@@ -1,11 +1,16 @@
 //! Scripted tests. Each line is a request or a read result, with its outcome after the arrow.
 
 use expect_test::{Expect, expect};
+use vltava_metadata::{ClusterImage, MetadataRecord};
 use vltava_security::Principal;
-use vltava_types::{MetadataOffset, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition};
+use vltava_types::{Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition};
 
-use super::{FetchSessions, PartitionKey, PartitionUpdate, Plan, Position, SessionRequest, TopicKey, View};
+use super::{
+    FetchSessions, MetadataVersion, PartitionKey, PartitionUpdate, Plan, Position, SessionRequest, TopicKey, View,
+};
 use crate::partition::Isolation;
+
+static IMAGE: std::sync::LazyLock<ClusterImage> = std::sync::LazyLock::new(ClusterImage::default);
 
 /// Runs a script against a cache of at most `max_sessions` sessions and `max_partitions` partitions.
 ///
@@ -77,7 +82,7 @@ fn request(text: &str) -> SessionRequest {
     let principal = Principal::user(words.next_if_eq(&"mallory").unwrap_or("alice"));
     let isolation = words.next_if_eq(&"committed").map_or(Isolation::ReadUncommitted, |_| Isolation::ReadCommitted);
     let address = [127, 0, 0, 1].into();
-    let view = Some(View { image: MetadataOffset(0), address, version: 12, isolation, client_rack: None });
+    let view = Some(View { metadata: MetadataVersion::of(&IMAGE), address, version: 12, isolation, client_rack: None });
     let key = |name: &str| PartitionKey { topic: TopicKey::Name(name.into()), partition: 0 };
     let mut request = SessionRequest {
         principal,
@@ -430,4 +435,15 @@ fn idle_partitions_are_read_when_named_in_another_view_or_after_a_while() {
             fetch 1 5 committed -> Incremental { session_id: 1, epoch: 6 }: a@0 b@1
         "#]],
     );
+}
+
+#[test]
+fn only_metadata_that_reads_depend_on_changes_the_view() {
+    let mut image = ClusterImage::default();
+    let before = MetadataVersion::of(&image);
+    image.offset = vltava_types::MetadataOffset(7);
+    image.replay(&MetadataRecord::NoOp);
+    assert_eq!(MetadataVersion::of(&image), before);
+    image.replay(&MetadataRecord::Topic { topic_id: TopicId::from_random([1; 16]), name: "t".to_owned() });
+    assert_ne!(MetadataVersion::of(&image), before);
 }

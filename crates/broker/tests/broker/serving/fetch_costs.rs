@@ -7,7 +7,7 @@ use proptest::strategy::{Strategy as _, ValueTree as _};
 use proptest::test_runner::TestRunner;
 use vltava_acl::{AclBinding, Operation, PatternType, Permission, ResourceType};
 use vltava_broker::metrics::TopicCounter;
-use vltava_broker::partition::{Acks, AppendOptions, Partition};
+use vltava_broker::partition::{Acks, AppendOptions, Isolation, Partition, ReadRequest};
 use vltava_metadata::{MetadataRecord, PartitionChange};
 use vltava_protocol::batch::{Origin, batches};
 use vltava_protocol::messages::fetch_request::ForgottenTopic;
@@ -127,8 +127,9 @@ async fn a_wait_for_min_bytes_reads_each_byte_at_most_twice() {
         }
     });
     assert_eq!((records(&polled[&0]).len(), polled[&0].high_watermark), (50 * batch.len(), 50));
-    let read = partition.traffic().fetched_bytes.load(Ordering::Relaxed) as usize / batch.len();
+    let read = partition.read_bytes() as usize / batch.len();
     assert!(read <= 100, "{read} batches");
+    assert_eq!(partition.traffic().fetched_bytes.load(Ordering::Relaxed) as usize, 50 * batch.len());
 }
 
 #[tokio::test]
@@ -140,7 +141,7 @@ async fn a_roll_ends_a_wait_for_min_bytes() {
     (waiting.min_bytes, waiting.max_wait_ms, waiting.max_bytes) = (2 << 20, i32::MAX, 4 << 20);
     waiting.topics[0].partitions[0].partition_max_bytes = 4 << 20;
     let (response, ()) = tokio::join!(consumer.connection.call(12, &waiting), async {
-        while partition.traffic().fetched_bytes.load(Ordering::Relaxed) == 0 {
+        while partition.read_bytes() == 0 {
             pause().await;
         }
         append(&partition, &batch).await;
@@ -158,7 +159,7 @@ async fn an_overtaken_request_takes_no_change_from_its_successor() {
     append(&marker, &batch(&["a"])).await;
     let mut second = Consumer { sent: first.sent, session: (first.session.0, 2), ..Consumer::new(&broker, 2).await };
     let (overtaken, ()) = tokio::join!(first.connection.call(12, &waiting), async {
-        while marker.traffic().fetched_bytes.load(Ordering::Relaxed) == 0 {
+        while marker.read_bytes() == 0 {
             pause().await;
         }
         second.poll(1).await;
@@ -213,6 +214,35 @@ async fn records_from_before_a_restart_are_not_limited_by_the_memory_share() {
     let broker = broker.restart(&[]).await;
     apply(&broker, MetadataRecord::NoOp).await;
     assert!(Consumer::new(&broker, 8).await.poll(1).await == before);
+}
+
+#[tokio::test]
+async fn a_cold_backlog_does_not_hold_up_new_records() {
+    let ((broker, _), large) = (start(21, &[]).await, batch(&[&"a".repeat(1_000_000)]));
+    for index in 0..20 {
+        append(&partition(&broker, index), &large).await;
+    }
+    let broker = broker.restart(&[]).await;
+    apply(&broker, MetadataRecord::NoOp).await;
+    append(&partition(&broker, 20), &batch(&["new"])).await;
+    let mut consumer = Consumer::new(&broker, 21).await;
+    // Where the file system cannot read without waiting, only the recent batches are warm.
+    let request = ReadRequest {
+        offset: vltava_types::Offset(0),
+        max_bytes: 1000,
+        max_copied_bytes: 1000,
+        at_least_one_batch: true,
+        isolation: Isolation::ReadCommitted,
+        current_leader_epoch: None,
+        last_fetched_epoch: None,
+        allow_follower: false,
+    };
+    let polled = consumer.poll(1).await;
+    let is_warm = partition(&broker, 20).fetch_warm(&request).expect("it leads").is_some();
+    assert!(records(&polled[&19]).is_empty());
+    assert!(!is_warm || !records(&polled[&20]).is_empty());
+    consumer.poll(1).await;
+    assert!(consumer.offsets.values().all(|offset| *offset == 1));
 }
 
 #[tokio::test]
