@@ -384,6 +384,12 @@ impl ReplicaManager {
         self.handovers.completed()
     }
 
+    /// Whether a shortage of CPU explains [`ReplicaManager::slow_log_dirs`].
+    #[must_use]
+    pub fn lacks_cpu(&self) -> bool {
+        self.jobs.slow_disks.lacks_cpu()
+    }
+
     /// How many log directories flush much more slowly than the other replicas'.
     #[must_use]
     pub fn slow_log_dirs(&self) -> u64 {
@@ -481,6 +487,12 @@ impl ReplicaManager {
     #[must_use]
     pub fn may_be_replaced(&self) -> bool {
         self.context.may_be_replaced()
+    }
+
+    /// Whether the controller or another broker has said that this one is fenced.
+    #[must_use]
+    pub fn is_known_fenced(&self) -> bool {
+        self.context.is_known_fenced()
     }
 
     /// Whether the session ended so long ago that clients should be offered this broker's committed records again. The

@@ -18,6 +18,9 @@ const MAX_SURPLUS: u8 = 8;
 /// A disk is also slow after this time in slow flushes, however few. A large segment's sync can take seconds.
 const MAX_BUSY: Duration = Duration::from_secs(6);
 
+/// This many timers outweigh all earlier ones.
+const MAX_TIMERS: i8 = 4;
+
 /// An idle disk may have recovered.
 const MAX_AGE_MS: i64 = 10_000;
 
@@ -36,12 +39,14 @@ pub struct FlushTimes {
     slow_since_ms: i64,
     /// The time in consecutive slow flushes. Concurrent ones count once.
     busy: Duration,
+    /// The timers of this slow period that were late enough to explain it, minus the others.
+    late_timers: i8,
 }
 
 impl FlushTimes {
     pub fn on_flushed(&mut self, duration: Duration, now_ms: i64) {
         if self.surplus == 0 {
-            self.slow_since_ms = now_ms;
+            (self.slow_since_ms, self.late_timers) = (now_ms, 0);
         }
         if duration < SLOW_FLUSH {
             (self.surplus, self.busy) = (self.surplus.saturating_sub(1), Duration::ZERO);
@@ -51,6 +56,18 @@ impl FlushTimes {
         }
         self.average = (self.average * 3 + duration) / 4;
         self.last_ms = now_ms;
+    }
+
+    /// Takes how late a timer has fired during a slow period. A timer needs only the CPU.
+    pub fn on_timer(&mut self, late_by: Duration) {
+        let change = if self.average.max(SLOW_FLUSH) <= 2 * late_by { 1 } else { -1 };
+        self.late_timers = (self.late_timers + change).clamp(-MAX_TIMERS, MAX_TIMERS);
+    }
+
+    /// Whether the slow flushes have waited for the CPU rather than for the disk.
+    #[must_use]
+    pub const fn lacks_cpu(&self) -> bool {
+        self.late_timers > 0
     }
 
     /// The flush time that other brokers compare theirs with.
@@ -74,6 +91,12 @@ impl FlushTimes {
     #[must_use]
     pub const fn has_recovered(&self) -> bool {
         self.surplus == 0
+    }
+
+    /// Whether recent flushes were slow, for however short a time.
+    #[must_use]
+    pub const fn is_in_slow_period(&self, now_ms: i64) -> bool {
+        !self.has_recovered() && now_ms - self.last_ms < MAX_AGE_MS
     }
 
     /// Whether a disk that writes avoid needs a flush, to show whether it is still slow.

@@ -2,6 +2,7 @@
 
 import json
 import re
+import signal
 import subprocess
 import time
 from collections.abc import Iterator
@@ -236,3 +237,20 @@ def test_a_slow_leader_serves_while_the_quorum_is_away(scene):
         scene.wait_for_write()
         scene.cluster.controllers[0].start()
         scene.seconds_until_writes_avoid(scene.leader)
+
+
+@pytest.mark.long
+def test_a_broker_that_is_short_of_cpu_is_not_told_to_replace_its_disk(scene):
+    """Signals imitate an exhausted CPU quota. A healthy disk's sync outlasts the broker's share of a period."""
+    broker = scene.cluster.broker(scene.leader)
+
+    def throttle_until_slow() -> bool:
+        broker.signal(signal.SIGSTOP)
+        time.sleep(0.2)
+        broker.signal(signal.SIGCONT)
+        return "much more slowly" in broker.log_text()
+
+    with scene.writing():
+        scene.disks.delay(scene.leader, 20)
+        wait_for("a slow broker", throttle_until_slow, 90, interval=0.015)
+    assert "is short of CPU" in broker.log_text() and "replace its disk" not in broker.log_text()

@@ -37,7 +37,7 @@ impl Partition {
     }
 
     pub(crate) fn on_slow_follower(&self, follower: BrokerId) {
-        self.shrink_isr("its disk is slow", |leader, now_ms| leader.on_slow_follower(follower, now_ms));
+        self.shrink_isr("its flushes are slow", |leader, now_ms| leader.on_slow_follower(follower, now_ms));
     }
 
     /// The controller has elected a successor, which will not fetch the records that it lacks.

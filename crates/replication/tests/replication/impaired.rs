@@ -220,3 +220,17 @@ fn a_hanging_disk_is_slow_and_an_idle_one_is_unknown() {
     assert_eq!([29_000, 30_000].map(|now_ms| times.faster_below(Duration::ZERO, now_ms).is_some()), [true, false]);
     assert!(!times.has_recovered());
 }
+
+#[test]
+fn slow_flushes_are_blamed_on_the_cpu_only_if_most_timers_are_about_as_late() {
+    let lacks_cpu = |flush_ms, late_ms: &[u64]| {
+        let mut times = FlushTimes::default();
+        (0..20).for_each(|second| times.on_flushed(Duration::from_millis(flush_ms), second * 1000));
+        late_ms.iter().for_each(|ms| times.on_timer(Duration::from_millis(*ms)));
+        times.lacks_cpu()
+    };
+    assert!(lacks_cpu(100, &[400, 400, 5]));
+    assert!(!lacks_cpu(100, &[]));
+    assert!(!lacks_cpu(100, &[5, 5, 400]), "one pause of the process");
+    assert!(!lacks_cpu(500, &[60, 60, 60]), "a slow disk on a busy machine");
+}

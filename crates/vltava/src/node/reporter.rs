@@ -154,7 +154,12 @@ fn broker_problems(replicas: &ReplicaManager) -> Vec<Problem> {
              docs/operate/disks.md#corrupt-data.",
         ));
     }
-    if replicas.slow_log_dirs() > 0 {
+    if replicas.lacks_cpu() {
+        problems.push(Problem::warning(
+            "is short of CPU, and flushes much more slowly than other brokers",
+            "Raise its CPU limit, or move other work off its machine. If it stays slow, check its disk.",
+        ));
+    } else if replicas.slow_log_dirs() > 0 {
         problems.push(Problem::warning(
             "has a log directory that flushes much more slowly than other brokers'",
             "Check or replace the disk. The node's log names the directory.",

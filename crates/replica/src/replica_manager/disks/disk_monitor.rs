@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -45,6 +45,7 @@ pub(crate) struct DiskMonitor {
     handovers: Arc<Handovers>,
     state: Mutex<State>,
     slow_log_dirs: AtomicU64,
+    lacks_cpu: AtomicBool,
     calls: Tasks,
     probes: Tasks,
 }
@@ -63,6 +64,8 @@ struct Verdict {
     faster: BTreeMap<BrokerId, Instant>,
     /// Stays set until the disk has shown fast flushes.
     is_slow: bool,
+    /// As of when it became slow.
+    lacks_cpu: bool,
 }
 
 /// The channels of the task that calls one broker. The task ends when this is dropped.
@@ -96,6 +99,7 @@ impl DiskMonitor {
             handovers: Arc::clone(handovers),
             state: Mutex::default(),
             slow_log_dirs: AtomicU64::new(0),
+            lacks_cpu: AtomicBool::new(false),
             calls: Tasks::default(),
             probes: Tasks::default(),
         })
@@ -105,14 +109,20 @@ impl DiskMonitor {
         self.slow_log_dirs.load(Ordering::Relaxed)
     }
 
+    /// Whether a directory is slow because this broker is short of CPU.
+    pub fn lacks_cpu(&self) -> bool {
+        self.lacks_cpu.load(Ordering::Relaxed)
+    }
+
     pub async fn check(self: Arc<Self>) {
         if !self.handovers.are_enabled() || mutation::is_off("slow-disk") {
             return;
         }
         if let Some(partitions) = self.compare() {
             let handovers = Arc::clone(&self.handovers);
+            let reason = if self.lacks_cpu() { "this broker is short of CPU" } else { "this broker's disk is slow" };
             drop(self);
-            handovers.request(&partitions, "this broker's disk is slow").await;
+            handovers.request(&partitions, reason).await;
         }
     }
 
@@ -129,6 +139,7 @@ impl DiskMonitor {
             if verdict.is_slow {
                 timer.probe_if_due(disk.log_dir.path(), &self.probes);
             }
+            timer.probe_cpu(&self.probes);
             let times = timer.times();
             let limit = times.faster_below(disk.flusher.stalled_for().max(timer.probing_for()), timer.now_ms());
             let faster = peers.iter().filter(|(id, peer)| {
@@ -140,11 +151,13 @@ impl DiskMonitor {
             verdict.faster.retain(|_, seen| seen.elapsed() < HOLD);
             let is_suspect = limit.is_some() || !verdict.faster.is_empty();
             let is_avoided = is_suspect && self.plan(&image, disk, verdict, &faster, &mut round);
+            verdict.lacks_cpu = if verdict.is_slow { verdict.lacks_cpu } else { times.lacks_cpu() };
             verdict.set_slow(disk, is_avoided || (verdict.is_slow && !times.has_recovered()));
         }
         self.call_peers(&image, peers, round.calls);
 
         let slow = verdicts.values().filter(|verdict| verdict.is_slow).count();
+        self.lacks_cpu.store(verdicts.values().any(|verdict| verdict.is_slow && verdict.lacks_cpu), Ordering::Relaxed);
         self.slow_log_dirs.store(slow as u64, Ordering::Relaxed);
         let is_reminder_due = slow > 0 && last_request.is_none_or(|sent| sent.elapsed() >= REMINDER_INTERVAL);
         if round.handovers.is_empty() && !is_reminder_due {
@@ -207,6 +220,11 @@ impl Verdict {
     fn set_slow(&mut self, disk: &Disk, is_slow: bool) {
         let log_dir = disk.log_dir.path().display();
         match (std::mem::replace(&mut self.is_slow, is_slow), is_slow) {
+            (false, true) if self.lacks_cpu => tracing::warn!(
+                target: LOG_TARGET,
+                %log_dir,
+                "this broker is short of CPU, and flushes much more slowly than others; check its CPU limit and load"
+            ),
             (false, true) => tracing::warn!(
                 target: LOG_TARGET,
                 %log_dir,

@@ -1,4 +1,4 @@
-//! The [`FlushTimes`] of one log directory, with their clock, and the probe that measures an idle disk.
+//! The [`FlushTimes`] of one log directory, with their clock, and the probes of an idle disk and of the CPU.
 
 use std::io;
 use std::path::Path;
@@ -14,6 +14,10 @@ use crate::replica_manager::jobs::tasks::Tasks;
 const LOG_TARGET: &str = "vltava_replica::replica_manager::flush_timer";
 
 const PROBE_FILE: &str = "vltava-flush-probe";
+
+/// Together they span the period of a container's CPU quota.
+const SLEEPS: u32 = 5;
+const SLEEP: Duration = Duration::from_millis(20);
 
 pub(crate) struct FlushTimer {
     started: Instant,
@@ -44,6 +48,20 @@ impl FlushTimer {
                 Err(error) => tracing::debug!(target: LOG_TARGET, %error, "could not probe a slow log directory"),
             }
             *timer.probing_since.lock() = None;
+        });
+    }
+
+    /// While flushes are slow, measures how long a task waits for the CPU.
+    pub fn probe_cpu(self: &Arc<Self>, tasks: &Tasks) {
+        if !self.times().is_in_slow_period(self.now_ms()) {
+            return;
+        }
+        let (timer, due) = (Arc::clone(self), Instant::now() + SLEEP * SLEEPS);
+        tasks.spawn(async move {
+            for _ in 0..SLEEPS {
+                tokio::time::sleep(SLEEP).await;
+            }
+            timer.times.lock().on_timer(due.elapsed());
         });
     }
 
