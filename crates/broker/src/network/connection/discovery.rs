@@ -7,12 +7,16 @@
 //!
 //! A broker that still reaches some others treats the two requests alike, but rejects no connection, because it may
 //! have confirmed partitions.
+//!
+//! A broker that only others cannot reach learns that it is fenced, but gets no more metadata. It closes a connection that
+//! keeps asking.
 
 use std::mem;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use vltava_protocol::versions::ApiKey;
+use vltava_types::MetadataOffset;
 
 use crate::Broker;
 use crate::api::request::routing::presumed_fenced;
@@ -25,6 +29,9 @@ const REFUSAL_PERIOD: Duration = Duration::from_secs(10);
 const HEAD_START: Duration = Duration::from_millis(4);
 const QUIET_PERIOD: Duration = Duration::from_secs(1);
 
+/// The news of a fencing may be this far ahead of the metadata.
+const MAX_IMAGE_DELAY: Duration = Duration::from_millis(750);
+
 /// The discovery requests that one connection may still send to an isolated broker.
 pub(super) struct Discovery {
     is_refused: bool,
@@ -32,6 +39,8 @@ pub(super) struct Discovery {
     may_ask_coordinator: bool,
     /// When the connection was opened, or last asked for metadata.
     asked_at: Instant,
+    /// An image that lacks this broker's fencing, and when the connection first got an answer from it.
+    outdated: Option<(MetadataOffset, Instant)>,
 }
 
 impl Discovery {
@@ -44,6 +53,7 @@ impl Discovery {
             may_ask_metadata: may_ask,
             may_ask_coordinator: may_ask,
             asked_at: Instant::now(),
+            outdated: None,
         }
     }
 
@@ -62,7 +72,15 @@ impl Discovery {
         }
         // After a stale response a client backs off; franz-go does so for five seconds.
         broker.replicas.wait_for_first_probes().await;
-        mem::take(may_ask) || isolated_for(broker).or_else(|| broker.replicas.split_for()).is_none()
+        let is_cut_off = || isolated_for(broker).or_else(|| broker.replicas.split_for()).is_some();
+        mem::take(may_ask) || !(is_cut_off() || self.repeats_outdated_answer(broker))
+    }
+
+    fn repeats_outdated_answer(&mut self, broker: &Broker) -> bool {
+        let image = broker.image();
+        let is_outdated = broker.replicas.is_known_fenced() && presumed_fenced(broker, &image).is_some();
+        self.outdated.take_if(|(offset, _)| !is_outdated || *offset != image.offset);
+        is_outdated && MAX_IMAGE_DELAY <= self.outdated.get_or_insert((image.offset, Instant::now())).1.elapsed()
     }
 }
 
