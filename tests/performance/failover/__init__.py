@@ -1,1 +1,1 @@
-"""How long clients with default settings pause when a leader is killed or restarted."""
+"""How long clients pause when a leader is killed, is restarted or goes silent."""

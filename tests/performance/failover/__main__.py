@@ -1,9 +1,10 @@
-"""How long clients with default settings pause when a leader is killed or restarted.
+"""How long clients pause when a leader is killed, is restarted or goes silent.
 
     just bench failover                                          # Vltava on loopback
     just bench failover --site kafka --faults leader --rounds 3
     just bench failover --site containers --faults leader        # needs a Docker engine and `cargo xtask image`
     just bench failover --site namespaces --faults vanish        # needs root
+    just bench failover --site namespaces --faults silent --settings published
 """
 
 import argparse
@@ -17,14 +18,15 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from harness import wire
+from harness.links import Links
 from harness.processes import Broker, Cluster, wait_for
 from harness.topics import create_topic
 
 from ..cluster import probes
 from ..cluster.results import WARM_COMPILER_PERCENT
 from . import clients
-from .clients import NAMES, ROLES, TOPIC, TRANSACTIONAL_TOPIC, Client
-from .sites import SITES, SetCut
+from .clients import NAMES, ROLES, TOPIC, TRANSACTIONAL_TOPIC, Client, Load
+from .sites import SITES
 
 FAULTS = {
     "leader": "SIGKILL of the leader",
@@ -32,7 +34,13 @@ FAULTS = {
     "coordinator": "SIGKILL of the leader and coordinator",
     "restart": "SIGTERM of the leader, each broker in turn",
     "vanish": "The leader's address vanishes",
+    "silent": "The leader goes silent",
+    "silent-coordinator": "The leader and coordinator goes silent",
+    "silent-controller": "The leader, coordinator and controller goes silent",
 }
+SILENT_FAULTS = {"silent", "silent-coordinator", "silent-controller"}
+NETWORK_FAULTS = {"vanish", *SILENT_FAULTS}
+COORDINATOR_FAULTS = {"coordinator", "silent-coordinator", "silent-controller"}
 
 #: After this long, no client's backoff remembers the last fault.
 QUIET_SECONDS = 11
@@ -68,14 +76,15 @@ def arrange(cluster: Cluster, fault: str, turn: int) -> Broker:
     """Chooses a victim with the fault's roles. The consumers also read partitions that the survivors lead."""
     cluster.wait_in_sync(*TOPICS, OFFSETS, TRANSACTIONS, timeout=240)
     controller = cluster.broker(cluster.controller())
-    victims = {"controller": [controller], "restart": cluster.brokers}.get(fault, cluster.others(controller))
+    special_victims = {"controller": [controller], "silent-controller": [controller], "restart": cluster.brokers}
+    victims = special_victims.get(fault, cluster.others(controller))
     victim: Broker = victims[turn % len(victims)]
     for topic in TOPICS:
         for partition, leader in enumerate([victim, *cluster.others(victim)]):
             elect(cluster, topic, partition, leader)
     coordinated = [(TRANSACTIONS, "transactions"), *((OFFSETS, name) for name in NAMES)]
     for topic, key in coordinated if fault != "restart" else []:
-        elect(cluster, topic, partition_of(key), victim if fault == "coordinator" else cluster.others(victim)[0])
+        elect(cluster, topic, partition_of(key), victim if fault in COORDINATOR_FAULTS else cluster.others(victim)[0])
     return victim
 
 
@@ -92,21 +101,29 @@ def warm_up(cluster: Cluster) -> None:
     print(f"JIT compilation takes {percent:.0f} % of Kafka's CPU time", flush=True)
 
 
-def measure(victim: Broker, fault: str, running: list[Client], set_cut: SetCut | None) -> Pauses:
+def measure(victim: Broker, fault: str, running: list[Client], links: Links | None, silent_seconds: float) -> Pauses:
     # The random part keeps the fault out of step with the clients' timers.
     time.sleep(QUIET_SECONDS - 1 + random.random())
     for client in running:
         client.skip_output()
     time.sleep(1)
     began = time.time()
-    if fault == "vanish" and set_cut:
-        set_cut(victim, True)
-    (victim.stop if fault == "restart" else victim.kill)()
+    if fault == "vanish" and links:
+        links.cut(victim.node_id)
+    if fault in SILENT_FAULTS and links:
+        links.cut(victim.node_id, links.homes)
+        victim.pause()
+        # A client may resume and then stall again, as when it notices the loss of its coordinator.
+        time.sleep(silent_seconds)
+    else:
+        (victim.stop if fault == "restart" else victim.kill)()
     ended = time.time()
     time.sleep(0.7)
     pauses = {(client.name, role): client.pause(role, began, ended) for client in running for role in ROLES}
-    if set_cut:
-        set_cut(victim, False)
+    if links:
+        links.heal()
+    if fault in SILENT_FAULTS:
+        victim.resume()
     return pauses
 
 
@@ -115,29 +132,45 @@ def row(title: str, rounds: list[Pauses], summary: Summary) -> str:
     return f"| {title} | {' | '.join(cells)} |"
 
 
-def main() -> None:
+def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--site", choices=SITES, default="loopback")
-    parser.add_argument("--faults", nargs="+", choices=FAULTS, default=[name for name in FAULTS if name != "vanish"])
+    parser.add_argument("--faults", nargs="+", choices=FAULTS,
+                        default=[name for name in FAULTS if name not in NETWORK_FAULTS])
     parser.add_argument("--rounds", type=int, default=7, choices=range(1, 101), metavar="1..100")
+    parser.add_argument("--settings", choices=("default", "published"), default="default",
+                        help="the clients' settings; published are those of docs/develop/client-timeouts.md")
+    parser.add_argument("--partitions", type=int, default=1, choices=(1, 2, 3), help="how many the producers write to")
+    parser.add_argument("--silent-seconds", type=float, default=10, help="the minimum duration of a silent fault")
     options = parser.parse_args()
-    if "vanish" in options.faults and options.site != "namespaces":
-        parser.error("the fault vanish needs --site namespaces")
+    if NETWORK_FAULTS.intersection(options.faults) and options.site != "namespaces":
+        parser.error("vanish and the silent faults need --site namespaces")
+    return options
+
+
+def main() -> None:
+    options = parse_options()
+    load = Load(options.partitions, is_pipelined=not SILENT_FAULTS.isdisjoint(options.faults),
+                has_published_settings=options.settings == "published")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     clients.build_go_client()
     results: dict[str, list[Pauses]] = {fault: [] for fault in options.faults}
-    with TemporaryDirectory(prefix="vltava-failover-") as name, SITES[options.site](Path(name)) as (cluster, set_cut):
+    with TemporaryDirectory(prefix="vltava-failover-") as name, SITES[options.site](Path(name)) as (cluster, links):
         for topic in TOPICS:
             create_topic(cluster, topic, 3)
-        with clients.running(cluster.bootstrap, Path(name)) as running:
+        with clients.running(cluster.bootstrap, load, Path(name)) as running:
             for fault, rounds in results.items():
                 for turn in range(options.rounds):
                     victim = arrange(cluster, fault, turn)
                     if options.site == "kafka":
                         warm_up(cluster)
-                    rounds.append(measure(victim, fault, running, set_cut))
+                    rounds.append(measure(victim, fault, running, links, options.silent_seconds))
                     print(row(f"{fault} {turn + 1}", rounds[-1:], max), flush=True)
                     cluster.start()
+            # By default, librdkafka's producer is not idempotent.
+            if load.has_published_settings:
+                cluster.wait_in_sync(*TOPICS)
+                print(f"All {clients.audit_records(running)} acknowledged records were read once and in order")
     for title, summary in SUMMARIES.items():
         print(f"\n| {title} pause of producer / consumer, s | {' | '.join(NAMES)} |\n|---|{'--:|' * len(NAMES)}")
         for fault, rounds in results.items():

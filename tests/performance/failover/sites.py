@@ -3,20 +3,18 @@
 import os
 import shutil
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 from harness import processes
 from harness.kafka import PRODUCTION_JVM, KafkaCluster
-from harness.links import linked_cluster
+from harness.links import Links, linked_cluster
 from harness.processes import REPLICATED, Broker, Cluster
 
 from ..cluster.programs import ROOT
 
-#: Makes a node unreachable for the others, or reachable again.
-SetCut = Callable[[Broker, bool], None]
-Site = Iterator[tuple[Cluster, SetCut | None]]
+Site = Iterator[tuple[Cluster, Links | None]]
 
 
 @contextmanager
@@ -34,7 +32,7 @@ def kafka(directory: Path) -> Site:
 @contextmanager
 def namespaces(directory: Path) -> Site:
     with linked_cluster(directory, **REPLICATED) as (cluster, links):
-        yield cluster.start(), lambda node, is_cut: links.cut(node.node_id) if is_cut else links.heal()
+        yield cluster.start(), links
 
 
 def output_of(*command: str) -> str:
