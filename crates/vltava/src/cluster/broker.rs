@@ -103,7 +103,12 @@ impl Broker {
         self.is_running() && !self.is_paused
     }
 
-    pub(super) fn set_paused(&mut self, is_paused: bool) {
+    pub fn is_paused(&self) -> bool {
+        self.is_paused
+    }
+
+    /// Sends SIGSTOP or SIGCONT.
+    pub fn set_paused(&mut self, is_paused: bool) {
         self.signal(if is_paused { Signal::STOP } else { Signal::CONT });
         self.is_paused = is_paused;
     }

@@ -106,7 +106,11 @@ fn frame(brokers: &[Broker], observed: &Observed, load: &Load, timeline: &Timeli
     lines.push(String::new());
     for broker in brokers {
         let id = i32::from(broker.node_id());
-        let state = if broker.is_running() { format!("{GREEN}up  {PLAIN}") } else { format!("{RED}dead{PLAIN}") };
+        let state = match (broker.is_running(), broker.is_paused()) {
+            (true, false) => format!("{GREEN}up    {PLAIN}"),
+            (true, true) => format!("{RED}frozen{PLAIN}"),
+            (false, _) => format!("{RED}dead  {PLAIN}"),
+        };
         let mark = |is_shown: bool, text: &str| if is_shown { text.to_owned() } else { " ".repeat(text.len()) };
         let leader = mark(observed.leader == Some(id), "leader");
         let in_sync = mark(observed.isr.contains(&id), "in sync");

@@ -1,7 +1,8 @@
 //! `vltava demo failover`: kills brokers while records are produced and consumed, and verifies the records.
 //!
-//! The brokers are real processes, killed with SIGKILL. The producer uses acks=all. At the end the demo reads the log
-//! back and compares it with the acknowledgements ([`verdict`]). It fails if a record was lost, duplicated or moved.
+//! The brokers are real processes, killed with SIGKILL or frozen with SIGSTOP. The producer uses acks=all. At the end
+//! the demo reads the log back and compares it with the acknowledgements ([`verdict`]). It fails if a record was lost,
+//! duplicated or moved.
 
 mod display;
 pub mod exactly_once;
@@ -27,7 +28,7 @@ use load::{Load, Observed, Observer, TOPIC};
 use sandbox::SandboxArguments;
 use timeline::Timeline;
 
-/// Which broker is killed.
+/// Which broker is killed or frozen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Target {
     /// The leader of the partition that is written to.
@@ -40,12 +41,15 @@ pub enum Target {
 
 #[derive(Args)]
 pub struct FailoverArguments {
-    /// How often a broker is killed.
+    /// How often a broker is killed or frozen.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
     kills: u32,
-    /// Which broker is killed.
+    /// Which broker is killed or frozen.
     #[arg(long, value_enum, default_value_t = Target::Leader)]
     target: Target,
+    /// Freeze the broker with SIGSTOP instead of killing it. Like a silent machine, it closes no connection.
+    #[arg(long)]
+    freeze: bool,
     /// Print lines instead of drawing, for logs.
     #[arg(long)]
     plain: bool,
@@ -92,7 +96,7 @@ async fn run_failover(
     failover.run_for(KILL_INTERVAL).await;
     let mut pauses = Vec::new();
     for _ in 0..arguments.kills {
-        pauses.push(failover.kill_one(arguments.target).await?);
+        pauses.push(failover.fail_one(arguments.target, arguments.freeze).await?);
         failover.run_for(KILL_INTERVAL).await;
     }
     failover.timeline.note("no more records; waiting for the last acknowledgements");
@@ -105,13 +109,14 @@ async fn run_failover(
         .context("timed out reading the log back")??;
     let verdict = verdict::judge(&history);
     display.end();
-    print!("{}", report(&verdict, &pauses, &history));
+    let faults = if arguments.freeze { "freezes" } else { "kills" };
+    print!("{}", report(&verdict, faults, &pauses, &history));
     ensure!(verdict.is_good(), "the cluster did not keep its promises");
     ensure!(verdict.acknowledged > 0, "no record was acknowledged, so the run proves nothing");
     Ok(())
 }
 
-/// What one kill cost the producer and the consumer.
+/// What one fault cost the producer and the consumer.
 struct Pause {
     writes_ms: u64,
     reads_ms: u64,
@@ -127,8 +132,13 @@ struct Failover<'a> {
 }
 
 impl Failover<'_> {
-    /// Kills a broker, restarts it and waits for the full ISR.
-    async fn kill_one(&mut self, target: Target) -> anyhow::Result<Pause> {
+    /// Kills or freezes a broker, brings it back and waits for the full ISR.
+    async fn fail_one(&mut self, target: Target, should_freeze: bool) -> anyhow::Result<Pause> {
+        // On an overloaded machine, an election may be in progress without any fault.
+        self.wait("a leader and all replicas in sync", |now, _| {
+            now.leader.is_some() && now.isr.len() == usize::from(BROKERS)
+        })
+        .await?;
         let before = self.observer.now();
         let leader = before.leader.context("the partition has no leader")?;
         let victim = match target {
@@ -142,8 +152,13 @@ impl Failover<'_> {
         let roles = if roles.is_empty() { String::new() } else { format!(" ({})", roles.join(", ")) };
         let index = self.brokers.iter().position(|b| i32::from(b.node_id()) == victim).context("an unknown broker")?;
         let fault_ms = self.timeline.now_ms();
-        let pid = self.brokers[index].kill().await?;
-        self.timeline.note(format!("killed broker {victim}{roles}, pid {pid}, with SIGKILL"));
+        if should_freeze {
+            self.brokers[index].set_paused(true);
+            self.timeline.note(format!("froze broker {victim}{roles} with SIGSTOP"));
+        } else {
+            let pid = self.brokers[index].kill().await?;
+            self.timeline.note(format!("killed broker {victim}{roles}, pid {pid}, with SIGKILL"));
+        }
         if victim == leader {
             let elected = |now: &Observed, _: &Load| now.leader.is_some_and(|now| now != victim);
             self.wait("a new leader", elected).await?;
@@ -160,8 +175,13 @@ impl Failover<'_> {
         self.wait("the ISR to shrink", |now, _| !now.isr.contains(&victim)).await?;
         self.timeline.note(format!("in-sync replicas: {:?}", self.observer.now().isr));
         self.run_for(DOWNTIME).await;
-        self.brokers[index].restart().await?;
-        self.timeline.note(format!("broker {victim} is started again"));
+        if should_freeze {
+            self.brokers[index].set_paused(false);
+            self.timeline.note(format!("resumed broker {victim} with SIGCONT"));
+        } else {
+            self.brokers[index].restart().await?;
+            self.timeline.note(format!("broker {victim} is started again"));
+        }
         self.wait("the ISR to expand", |now, _| now.isr.len() == usize::from(BROKERS)).await?;
         self.timeline.note(format!("broker {victim} has caught up; in-sync replicas: {:?}", self.observer.now().isr));
         Ok(Pause { writes_ms: pause_ms, reads_ms })
@@ -221,11 +241,11 @@ fn median_and_longest(pauses_ms: impl Iterator<Item = u64>) -> String {
     format!("median {median} ms, longest {longest} ms")
 }
 
-fn report(verdict: &verdict::Verdict, pauses: &[Pause], history: &verdict::History) -> String {
+fn report(verdict: &verdict::Verdict, faults: &str, pauses: &[Pause], history: &verdict::History) -> String {
     let mut text = format!(
         "\nRecords are written to {TOPIC} with acks=all by an idempotent producer,\nto 3 replicas of which 2 must be in sync.\n\n"
     );
-    text.push_str(&format!("  {:<42} {}\n", "kills", pauses.len()));
+    text.push_str(&format!("  {faults:<42} {}\n", pauses.len()));
     let writes = median_and_longest(pauses.iter().map(|pause| pause.writes_ms));
     let reads = median_and_longest(pauses.iter().map(|pause| pause.reads_ms));
     text.push_str(&format!("  {:<42} {writes}\n  {:<42} {reads}\n", "writes paused", "reads paused"));

@@ -157,6 +157,10 @@ async fn run_in(
         signal = signals.next() => Err(anyhow::anyhow!("interrupted by {signal}")),
         outcome = work => outcome,
     };
+    // A frozen broker would not act on SIGTERM.
+    for broker in sandbox.brokers.iter_mut().filter(|broker| broker.is_paused()) {
+        broker.set_paused(false);
+    }
     cluster::stop(&mut sandbox.brokers, &mut signals).await;
     outcome
 }
