@@ -19,7 +19,7 @@ const MAX_SURPLUS: u8 = 8;
 const MAX_BUSY: Duration = Duration::from_secs(6);
 
 /// This many timers outweigh all earlier ones.
-const MAX_TIMERS: i8 = 4;
+const MAX_TIMERS: i8 = 8;
 
 /// An idle disk may have recovered.
 const MAX_AGE_MS: i64 = 10_000;
@@ -60,14 +60,16 @@ impl FlushTimes {
 
     /// Takes how late a timer has fired during a slow period. A timer needs only the CPU.
     pub fn on_timer(&mut self, late_by: Duration) {
-        let change = if self.average.max(SLOW_FLUSH) <= 2 * late_by { 1 } else { -1 };
+        let change = if self.average.max(SLOW_FLUSH) <= late_by { 1 } else { -1 };
         self.late_timers = (self.late_timers + change).clamp(-MAX_TIMERS, MAX_TIMERS);
     }
 
-    /// Whether the slow flushes have waited for the CPU rather than for the disk.
+    /// Whether the slow flushes have waited for the CPU rather than for the disk. An `earlier` verdict changes only when the
+    /// timers are unanimous and the flushes are still slow, so that the end of a shortage does not blame the disk.
     #[must_use]
-    pub const fn lacks_cpu(&self) -> bool {
-        self.late_timers > 0
+    pub fn lacks_cpu(&self, earlier: Option<bool>) -> bool {
+        let is_certain = self.late_timers.abs() == MAX_TIMERS && self.surplus == MAX_SURPLUS;
+        earlier.filter(|_| !is_certain).unwrap_or(self.late_timers > 0)
     }
 
     /// The flush time that other brokers compare theirs with.

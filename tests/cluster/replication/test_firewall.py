@@ -28,7 +28,7 @@ def test_a_fenced_broker_without_new_metadata_sends_its_clients_elsewhere(tmp_pa
         wait_for("its fencing", lambda: victim.node_id not in cluster.live_brokers(controller), 90)
         with victim.connect(30) as connection:
             assert wire.metadata(connection, ["orders"])["brokers"], "a new client learns of the other brokers"
-            with pytest.raises(ConnectionError):
+            with pytest.raises(wire.ConnectionClosed):
                 for _ in range(100):
                     time.sleep(0.3)
                     wire.metadata(connection, ["orders"])

@@ -246,11 +246,11 @@ def test_a_broker_that_is_short_of_cpu_is_not_told_to_replace_its_disk(scene):
 
     def throttle_until_slow() -> bool:
         broker.signal(signal.SIGSTOP)
-        time.sleep(0.2)
+        time.sleep(0.5)
         broker.signal(signal.SIGCONT)
         return "much more slowly" in broker.log_text()
 
     with scene.writing():
-        scene.disks.delay(scene.leader, 20)
+        scene.disks.delay(scene.leader, 40)
         wait_for("a slow broker", throttle_until_slow, 90, interval=0.015)
     assert "is short of CPU" in broker.log_text() and "replace its disk" not in broker.log_text()

@@ -289,6 +289,7 @@ async fn append(
     let writable = context.image.mirrors.check_writable(topic.topic_id);
     writable.map_err(|error| Failure { message: Some(error.message), ..error.code.into() })?;
     let partition = hosted_partition(context.broker, &context.image, topic.topic_id, data.index)?;
+    flushes.before_append(&partition);
     let records = data.records.clone().unwrap_or_default();
     let records = batch::validate_produce_format(context.version, &records).map_err(|invalid| match invalid {
         // Kafka detects invalid offsets only during the append, so this error carries the log start offset.
@@ -306,7 +307,10 @@ async fn append(
             Ok(batch) => partition.append_in_group(batch, &options, None, flushes).map_err(Failure::from),
             Err(error) => Err(error.into()),
         },
-        Some(condition) => Box::pin(condition.append(context, &partition, &records, &options)).await,
+        Some(condition) => {
+            flushes.request_flushes();
+            Box::pin(condition.append(context, &partition, &records, &options)).await
+        }
     };
     let appended = appended.map_err(|failure| failure.at(&partition))?;
     Ok(Written { partition, appended, is_acknowledged: false })

@@ -22,11 +22,23 @@ pub struct FlushGroup {
 }
 
 impl FlushGroup {
+    /// Empties the group. Call it before a wait.
+    pub fn request_flushes(&mut self) {
+        *self = Self::default();
+    }
+
+    /// Call it before the next append, whose partition may be locked over a disk that hangs.
+    pub fn before_append(&mut self, partition: &Partition) {
+        if partition.state.is_locked() {
+            self.request_flushes();
+        }
+    }
+
     pub(super) fn add(&mut self, partition: &Arc<Partition>, bytes: usize) {
         self.partitions.push((partition.disk(), Arc::clone(partition)));
         self.bytes += bytes;
         if MAX_BYTES <= self.bytes {
-            *self = Self::default();
+            self.request_flushes();
         }
     }
 }

@@ -42,9 +42,13 @@ impl<T> PartitionLock<T> {
         self.value.try_lock()
     }
 
+    pub fn is_locked(&self) -> bool {
+        self.value.is_locked()
+    }
+
     /// Whether the lock stays held for longer than an append takes.
     pub fn is_blocked(&self) -> bool {
-        self.value.is_locked() && self.value.try_lock_for(MAX_COMMIT_WAIT).is_none()
+        self.is_locked() && self.value.try_lock_for(MAX_COMMIT_WAIT).is_none()
     }
 
     /// Polls instead of queuing, because a connection whose client does not read would keep its place in a queue.

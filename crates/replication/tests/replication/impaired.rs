@@ -223,14 +223,16 @@ fn a_hanging_disk_is_slow_and_an_idle_one_is_unknown() {
 
 #[test]
 fn slow_flushes_are_blamed_on_the_cpu_only_if_most_timers_are_about_as_late() {
-    let lacks_cpu = |flush_ms, late_ms: &[u64]| {
+    let lacks_cpu = |earlier, flush_ms, late_ms: &[u64]| {
         let mut times = FlushTimes::default();
         (0..20).for_each(|second| times.on_flushed(Duration::from_millis(flush_ms), second * 1000));
         late_ms.iter().for_each(|ms| times.on_timer(Duration::from_millis(*ms)));
-        times.lacks_cpu()
+        times.lacks_cpu(earlier)
     };
-    assert!(lacks_cpu(100, &[400, 400, 5]));
-    assert!(!lacks_cpu(100, &[]));
-    assert!(!lacks_cpu(100, &[5, 5, 400]), "one pause of the process");
-    assert!(!lacks_cpu(500, &[60, 60, 60]), "a slow disk on a busy machine");
+    assert!(lacks_cpu(None, 100, &[400, 400, 5]));
+    assert!(!lacks_cpu(None, 100, &[]));
+    assert!(!lacks_cpu(None, 100, &[5, 5, 400]), "one pause of the process");
+    assert!(!lacks_cpu(None, 500, &[60, 60, 60]), "a slow disk on a busy machine");
+    assert!(lacks_cpu(Some(true), 100, &[5; 7]));
+    assert!(!lacks_cpu(Some(true), 100, &[5; 8]), "the machine has become idle");
 }

@@ -64,7 +64,6 @@ struct Verdict {
     faster: BTreeMap<BrokerId, Instant>,
     /// Stays set until the disk has shown fast flushes.
     is_slow: bool,
-    /// As of when it became slow.
     lacks_cpu: bool,
 }
 
@@ -109,7 +108,7 @@ impl DiskMonitor {
         self.slow_log_dirs.load(Ordering::Relaxed)
     }
 
-    /// Whether a directory is slow because this broker is short of CPU.
+    /// Whether directories are slow only because this broker is short of CPU.
     pub fn lacks_cpu(&self) -> bool {
         self.lacks_cpu.load(Ordering::Relaxed)
     }
@@ -151,13 +150,13 @@ impl DiskMonitor {
             verdict.faster.retain(|_, seen| seen.elapsed() < HOLD);
             let is_suspect = limit.is_some() || !verdict.faster.is_empty();
             let is_avoided = is_suspect && self.plan(&image, disk, verdict, &faster, &mut round);
-            verdict.lacks_cpu = if verdict.is_slow { verdict.lacks_cpu } else { times.lacks_cpu() };
-            verdict.set_slow(disk, is_avoided || (verdict.is_slow && !times.has_recovered()));
+            let lacks_cpu = times.lacks_cpu(verdict.is_slow.then_some(verdict.lacks_cpu));
+            verdict.set_slow(disk, is_avoided || (verdict.is_slow && !times.has_recovered()), lacks_cpu);
         }
         self.call_peers(&image, peers, round.calls);
 
         let slow = verdicts.values().filter(|verdict| verdict.is_slow).count();
-        self.lacks_cpu.store(verdicts.values().any(|verdict| verdict.is_slow && verdict.lacks_cpu), Ordering::Relaxed);
+        self.lacks_cpu.store(slow > 0 && verdicts.values().all(|it| !it.is_slow || it.lacks_cpu), Ordering::Relaxed);
         self.slow_log_dirs.store(slow as u64, Ordering::Relaxed);
         let is_reminder_due = slow > 0 && last_request.is_none_or(|sent| sent.elapsed() >= REMINDER_INTERVAL);
         if round.handovers.is_empty() && !is_reminder_due {
@@ -217,22 +216,24 @@ impl DiskMonitor {
 }
 
 impl Verdict {
-    fn set_slow(&mut self, disk: &Disk, is_slow: bool) {
+    fn set_slow(&mut self, disk: &Disk, is_slow: bool, lacks_cpu: bool) {
         let log_dir = disk.log_dir.path().display();
+        let has_same_cause = std::mem::replace(&mut self.lacks_cpu, lacks_cpu) == lacks_cpu;
         match (std::mem::replace(&mut self.is_slow, is_slow), is_slow) {
-            (false, true) if self.lacks_cpu => tracing::warn!(
+            (true, true) if has_same_cause => {}
+            (_, true) if lacks_cpu => tracing::warn!(
                 target: LOG_TARGET,
                 %log_dir,
                 "this broker is short of CPU, and flushes much more slowly than others; check its CPU limit and load"
             ),
-            (false, true) => tracing::warn!(
+            (_, true) => tracing::warn!(
                 target: LOG_TARGET,
                 %log_dir,
                 journal_dir = disk.log_dir.journal().journal_dir().map(|path| tracing::field::display(path.display())),
                 "the log directory flushes much more slowly than other brokers'; check or replace its disk"
             ),
             (true, false) => tracing::info!(target: LOG_TARGET, %log_dir, "the log directory is no longer slow"),
-            _ => {}
+            (false, false) => {}
         }
     }
 }
