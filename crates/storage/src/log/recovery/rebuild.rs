@@ -103,7 +103,7 @@ impl Recovery<'_> {
         if !is_sane || segment.time_index.last()?.is_none() {
             return Ok(None);
         }
-        let mut scan = segment.scan(u64::from(position), segment.size(), Scan::LONG);
+        let mut scan = segment.scan(u64::from(position), segment.size(), Scan::SHORT);
         match scan.next() {
             Ok(Some(batch)) if batch.header.last_offset() == Offset(offset) && scan.crc_is_valid(&batch)? => {
                 Ok(Some(batch))
