@@ -131,8 +131,8 @@ pub(super) fn a_snapshot_does_not_reopen_a_transaction_whose_marker_was_compacte
         }
         log.flush().expect("flushed");
         checkpoint(&log_dir, &log);
-        // The first pass removes the data, and gives the marker its delete horizon.
-        compact(&mut log).expect("compacted");
+        // The first pass removes the data, and the second gives the marker its delete horizon.
+        (0..2).for_each(|_| compact(&mut log).expect("compacted"));
         disk.set_faults(Faults { power_fails_at: Some(1 + seed % 80), ..Faults::default() });
         let _ = compact(&mut log);
         drop((log, log_dir));
