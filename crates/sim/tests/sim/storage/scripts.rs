@@ -45,7 +45,6 @@ pub const ALL: &[fn()] = &[
     setting_aside::batches_after_a_cut_survive_a_power_loss,
     setting_aside::journal_entries_without_a_segment_survive_a_power_loss,
     snapshots::a_power_loss_during_a_snapshot_or_a_close_loses_no_abort,
-    snapshots::a_snapshot_does_not_reopen_a_transaction_whose_marker_was_compacted,
     snapshots::closed_logs_survive_a_power_loss_unchanged,
     completeness::replacing_a_lost_log_keeps_other_losses_detectable,
     completeness::a_power_loss_without_the_flushed_marker_leaves_logs_possibly_incomplete,

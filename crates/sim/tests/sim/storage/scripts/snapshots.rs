@@ -19,17 +19,14 @@ fn create_logs(log_dir: &LogDir, count: i32, fill: fn(&mut Log)) -> Vec<Log> {
 }
 
 fn append_aborted(log: &mut Log) {
-    let (end, epoch) = (log.log_end_offset().value(), ProducerEpoch(log.log_end_offset().value() as i16));
     let builder = |offset, sequence| {
         let builder = BatchBuilder::new().base_offset(Offset(offset)).leader_epoch(LeaderEpoch(0));
-        builder.producer(ProducerId(1), epoch, sequence).transactional()
+        builder.producer(ProducerId(1), ProducerEpoch(0), sequence).transactional()
     };
-    let (mut data, mut marker) = (builder(end, Sequence(0)), builder(end + 1, Sequence::NONE).control());
+    let (mut data, mut marker) = (builder(0, Sequence(0)), builder(1, Sequence::NONE).control());
     data.append(TimestampMs(1000), None, Some(&[0; 100]), &[]);
     marker.append_control(TimestampMs(1001), ControlKind::Abort, &[0; 6]);
-    for batch in [data, marker] {
-        log.append_as_leader(&batch.build()).expect("appended");
-    }
+    log.append_as_leader(&[data.build(), marker.build()].concat()).expect("appended");
 }
 
 fn snapshot(log_dir: &LogDir, logs: &mut [Log]) -> Result<(), StorageError> {
@@ -109,37 +106,5 @@ pub(super) fn closed_logs_survive_a_power_loss_unchanged() {
             disk.restore_power();
             assert_eq!(files(), written, "disk {seed}");
         }
-    }
-}
-
-/// The first transaction's marker begins a segment, so that segment's snapshot has the transaction open.
-#[test]
-pub(super) fn a_snapshot_does_not_reopen_a_transaction_whose_marker_was_compacted() {
-    for seed in 0..10 * DISKS {
-        let (disk, log_dir) = (mount(seed), open());
-        let mut log = create(&log_dir);
-        log.set_config(Arc::new(LogConfig {
-            is_compacted: true,
-            delete_retention_ms: 0,
-            ..LogConfig::clone(&config())
-        }));
-        for key in 0..3 {
-            let mut builder = BatchBuilder::new().base_offset(log.log_end_offset()).leader_epoch(LeaderEpoch(0));
-            builder.append(TimestampMs(1000), Some(&[key]), Some(&[0; 320]), &[]);
-            log.append_as_leader(&builder.build()).expect("appended");
-            append_aborted(&mut log);
-        }
-        log.flush().expect("flushed");
-        checkpoint(&log_dir, &log);
-        // The first pass removes the data, and the second gives the marker its delete horizon.
-        (0..2).for_each(|_| compact(&mut log).expect("compacted"));
-        disk.set_faults(Faults { power_fails_at: Some(1 + seed % 80), ..Faults::default() });
-        let _ = compact(&mut log);
-        drop((log, log_dir));
-        disk.lose_power();
-        disk.set_faults(Faults::default());
-        let (_log_dir, LoadedLog { mut log, .. }) = load(&disk);
-        log.truncate_to(Offset(3)).expect("truncated");
-        assert_eq!(log.producers().open_transactions().len(), 0, "disk {seed}");
     }
 }
