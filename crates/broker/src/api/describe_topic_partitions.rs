@@ -12,7 +12,7 @@ use vltava_protocol::messages::{DescribeTopicPartitionsRequest, DescribeTopicPar
 use vltava_types::{BrokerId, ErrorCode, PartitionIndex};
 
 use crate::api::list_partition_reassignments::hide_new_replicas;
-use crate::api::metadata::MAX_ENTRIES_ON_WORKER;
+use crate::api::metadata::exceeds_worker_limit;
 use crate::api::request::access::{Access, AccessContext};
 use crate::topic_creation::{is_internal, is_valid_name};
 
@@ -46,8 +46,7 @@ pub async fn handle(
         names.into_iter().partition(|name| context.authorize(Operation::Describe, Resource::topic(name)).is_ok())
     };
 
-    let known = names.iter().filter_map(|name| image.topic_by_name(name)).take(MAX_ENTRIES_ON_WORKER);
-    if MAX_ENTRIES_ON_WORKER < known.map(|topic| 1 + topic.partitions.len()).sum::<usize>() {
+    if names.iter().filter_map(|name| image.topic_by_name(name)).any(exceeds_worker_limit()) {
         context.budget.take_thread().await;
     }
     let mut remaining = limit;

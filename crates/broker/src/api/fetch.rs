@@ -31,7 +31,7 @@ use crate::api::request::routing::{LeaderHints, isolation, node_endpoints};
 use crate::api::{Answer, Piece, Refusal, RequestContext};
 use crate::config::ReplicaSelector;
 use crate::fetch::sessions::{
-    MetadataVersion, PartitionKey, PartitionUpdate, Plan, PlanKind, Position, SessionRequest, TopicKey, View,
+    ImageIdentity, PartitionKey, PartitionUpdate, Plan, PlanKind, Position, SessionRequest, TopicKey, View,
 };
 use crate::metrics::{TopicCounter, TopicCounts};
 use crate::partition::Isolation;
@@ -263,7 +263,7 @@ fn session_request(context: &AccessContext<'_>, limits: &Limits, request: FetchR
         partitions: partitions.collect(),
         forgotten: forgotten.collect(),
         view: context.broker.replicas.has_lease().then(|| View {
-            metadata: MetadataVersion::of(&context.image),
+            metadata: ImageIdentity::of(&context.image),
             address: context.connection.peer.ip(),
             version,
             isolation: limits.isolation,

@@ -31,7 +31,16 @@ const CREATION_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_CREATED_AT_ONCE: usize = 200;
 
 /// Describing more topics and partitions takes over a millisecond.
-pub(super) const MAX_ENTRIES_ON_WORKER: usize = 1000;
+const MAX_ENTRIES_ON_WORKER: usize = 1000;
+
+/// A predicate that holds once the topics that it has seen are too large to describe on a data thread.
+pub(super) fn exceeds_worker_limit() -> impl FnMut(&Arc<TopicImage>) -> bool {
+    let mut entries = 0;
+    move |topic| {
+        entries += 1 + topic.partitions.len();
+        entries > MAX_ENTRIES_ON_WORKER
+    }
+}
 
 pub const ACCESS: Access<MetadataRequest> = Access::per_resource(&[
     (Operation::Describe, ResourceType::Topic),
@@ -124,11 +133,7 @@ impl Wanted {
     }
 
     fn is_large(&self, image: &ClusterImage) -> bool {
-        let mut entries = 0;
-        self.any(image, |topic| {
-            entries += 1 + topic.partitions.len();
-            entries > MAX_ENTRIES_ON_WORKER
-        })
+        self.any(image, exceeds_worker_limit())
     }
 
     fn any(&self, image: &ClusterImage, predicate: impl FnMut(&Arc<TopicImage>) -> bool) -> bool {

@@ -75,7 +75,7 @@ pub struct SessionRequest {
 /// What decides the result of a read, besides the partition's state and the client's position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct View {
-    pub metadata: MetadataVersion,
+    pub metadata: ImageIdentity,
     /// ACLs may name hosts, and a session may move to another connection.
     pub address: IpAddr,
     pub version: i16,
@@ -85,21 +85,21 @@ pub struct View {
 
 /// Equal for images that share their topics, brokers and ACLs. It keeps none of them alive.
 #[derive(Clone, Debug)]
-pub struct MetadataVersion([Weak<dyn Send + Sync>; 3]);
+pub struct ImageIdentity([Weak<dyn Send + Sync>; 3]);
 
-impl MetadataVersion {
+impl ImageIdentity {
     pub fn of(ClusterImage { topics, brokers, acls, .. }: &ClusterImage) -> Self {
         Self([Arc::downgrade(topics) as _, Arc::downgrade(brokers) as _, Arc::downgrade(acls) as _])
     }
 }
 
-impl PartialEq for MetadataVersion {
+impl PartialEq for ImageIdentity {
     fn eq(&self, other: &Self) -> bool {
         self.0.iter().zip(&other.0).all(|(own, other)| own.ptr_eq(other))
     }
 }
 
-impl Eq for MetadataVersion {}
+impl Eq for ImageIdentity {}
 
 /// The partitions to read for a request.
 pub struct Plan {

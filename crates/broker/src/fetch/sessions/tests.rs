@@ -6,7 +6,7 @@ use vltava_security::Principal;
 use vltava_types::{Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition};
 
 use super::{
-    FetchSessions, MetadataVersion, PartitionKey, PartitionUpdate, Plan, Position, SessionRequest, TopicKey, View,
+    FetchSessions, ImageIdentity, PartitionKey, PartitionUpdate, Plan, Position, SessionRequest, TopicKey, View,
 };
 use crate::partition::Isolation;
 
@@ -82,7 +82,7 @@ fn request(text: &str) -> SessionRequest {
     let principal = Principal::user(words.next_if_eq(&"mallory").unwrap_or("alice"));
     let isolation = words.next_if_eq(&"committed").map_or(Isolation::ReadUncommitted, |_| Isolation::ReadCommitted);
     let address = [127, 0, 0, 1].into();
-    let view = Some(View { metadata: MetadataVersion::of(&IMAGE), address, version: 12, isolation, client_rack: None });
+    let view = Some(View { metadata: ImageIdentity::of(&IMAGE), address, version: 12, isolation, client_rack: None });
     let key = |name: &str| PartitionKey { topic: TopicKey::Name(name.into()), partition: 0 };
     let mut request = SessionRequest {
         principal,
@@ -440,10 +440,10 @@ fn idle_partitions_are_read_when_named_in_another_view_or_after_a_while() {
 #[test]
 fn only_metadata_that_reads_depend_on_changes_the_view() {
     let mut image = ClusterImage::default();
-    let before = MetadataVersion::of(&image);
+    let before = ImageIdentity::of(&image);
     image.offset = vltava_types::MetadataOffset(7);
     image.replay(&MetadataRecord::NoOp);
-    assert_eq!(MetadataVersion::of(&image), before);
+    assert_eq!(ImageIdentity::of(&image), before);
     image.replay(&MetadataRecord::Topic { topic_id: TopicId::from_random([1; 16]), name: "t".to_owned() });
-    assert_ne!(MetadataVersion::of(&image), before);
+    assert_ne!(ImageIdentity::of(&image), before);
 }

@@ -8,8 +8,8 @@
 //! A broker that still reaches some others treats the two requests alike, but rejects no connection, because it may
 //! have confirmed partitions.
 //!
-//! A broker that only others cannot reach learns that it is fenced, but gets no more metadata. It closes a connection that
-//! keeps asking.
+//! A broker that reaches the controller but cannot be reached by it learns from heartbeats that it is fenced, and receives
+//! no more metadata. It closes a connection that repeats either request, so that the client asks another broker.
 
 use std::mem;
 use std::time::Duration;
@@ -29,7 +29,7 @@ const REFUSAL_PERIOD: Duration = Duration::from_secs(10);
 const HEAD_START: Duration = Duration::from_millis(4);
 const QUIET_PERIOD: Duration = Duration::from_secs(1);
 
-/// The news of a fencing may be this far ahead of the metadata.
+/// A heartbeat response may report this broker's fencing this long before its image does.
 const MAX_IMAGE_DELAY: Duration = Duration::from_millis(750);
 
 /// The discovery requests that one connection may still send to an isolated broker.
