@@ -1,5 +1,6 @@
 //! Fixed regression histories, derived from failures of the random ones. Each runs on many disk seeds.
 
+mod checkpoints;
 mod completeness;
 mod journaling;
 mod setting_aside;
@@ -45,7 +46,10 @@ pub const ALL: &[fn()] = &[
     setting_aside::batches_after_a_cut_survive_a_power_loss,
     setting_aside::journal_entries_without_a_segment_survive_a_power_loss,
     snapshots::a_power_loss_during_a_snapshot_or_a_close_loses_no_abort,
+    snapshots::a_snapshot_does_not_reopen_a_transaction_whose_marker_was_compacted,
     snapshots::closed_logs_survive_a_power_loss_unchanged,
+    checkpoints::a_truncation_keeps_the_log_start_offsets_of_other_logs,
+    checkpoints::a_move_keeps_the_recovery_points_of_other_logs,
     completeness::replacing_a_lost_log_keeps_other_losses_detectable,
     completeness::a_power_loss_without_the_flushed_marker_leaves_logs_possibly_incomplete,
     completeness::a_truncated_log_stays_possibly_incomplete_across_restarts,

@@ -108,3 +108,50 @@ pub(super) fn closed_logs_survive_a_power_loss_unchanged() {
         }
     }
 }
+
+/// The marker at offset 2 begins a segment, so that segment's snapshot has the transaction open.
+fn log_with_expired_marker(log_dir: &LogDir) -> Log {
+    let mut log = create(log_dir);
+    log.set_config(Arc::new(LogConfig { is_compacted: true, delete_retention_ms: 0, ..LogConfig::clone(&config()) }));
+    let builder = |offset| BatchBuilder::new().base_offset(Offset(offset)).leader_epoch(LeaderEpoch(0));
+    let of_producer = |offset, sequence| builder(offset).producer(ProducerId(1), ProducerEpoch(0), sequence);
+    let with_record = |mut builder: BatchBuilder, key, size| {
+        builder.append(TimestampMs(1000), Some(&[key]), Some(&vec![0; size]), &[]);
+        builder
+    };
+    let mut marker = of_producer(2, Sequence::NONE).transactional().control();
+    marker.append_control(TimestampMs(1001), ControlKind::Abort, &[0; 6]);
+    for batch in [
+        with_record(of_producer(0, Sequence(0)).transactional(), 0, 100),
+        with_record(builder(1), 1, 320),
+        marker,
+        with_record(builder(3), 3, 180),
+        with_record(builder(4), 4, 180),
+        // Compaction keeps a producer's last batch, and with it the marker that follows.
+        with_record(of_producer(5, Sequence(1)), 5, 100),
+    ] {
+        log.append_as_leader(&batch.build()).expect("appended");
+    }
+    assert_eq!(Vec::from_iter(log.segments().iter().map(|segment| segment.base_offset.value())), [0, 2, 5]);
+    log.flush().expect("flushed");
+    checkpoint(log_dir, &log);
+    // The first pass removes the aborted data, and the second gives the marker its delete horizon.
+    (0..2).for_each(|_| compact(&mut log).expect("compacted"));
+    log
+}
+
+#[test]
+pub(super) fn a_snapshot_does_not_reopen_a_transaction_whose_marker_was_compacted() {
+    for seed in 0..10 * DISKS {
+        let (disk, log_dir) = (mount(seed), open());
+        let mut log = log_with_expired_marker(&log_dir);
+        disk.set_faults(Faults { power_fails_at: Some(1 + seed % 80), ..Faults::default() });
+        assert!(compact(&mut log).is_ok() || disk.is_without_power());
+        drop((log, log_dir));
+        disk.lose_power();
+        disk.set_faults(Faults::default());
+        let (_log_dir, LoadedLog { mut log, .. }) = load(&disk);
+        log.truncate_to(Offset(4)).expect("truncated");
+        assert_eq!(log.producers().open_transactions().len(), 0, "disk {seed}");
+    }
+}
