@@ -5,14 +5,14 @@
 //! [`Controller`] therefore keeps no copy of replicated state. It keeps only broker sessions and timers, which a new
 //! controller can safely start without.
 //!
-//! Broker sessions are described in `controller/sessions.rs`, and leader election in `controller/partition_update.rs`.
+//! Broker sessions are described in `controller/sessions.rs`, and leader election in `controller/elections/`.
 
 mod balancing;
 mod brokers;
 mod client_metrics;
 mod configs;
 mod draft;
-mod election;
+mod elections;
 mod features;
 mod full_disks;
 mod growth;
@@ -20,13 +20,9 @@ mod handover;
 mod heartbeats;
 mod isr;
 mod liveness;
-mod log_comparison;
-mod log_evidence;
 pub mod mirrors;
 mod name_collisions;
-mod partition_update;
 mod placement;
-mod planned_elections;
 mod producer_ids;
 mod reassignment;
 pub mod remote;
@@ -43,17 +39,17 @@ use vltava_types::{BrokerId, IncarnationId};
 use crate::image::ClusterImage;
 use crate::record::MetadataRecord;
 use balancing::Balancing;
+use elections::planned_elections::PlannedElections;
 use handover::Handovers;
 use name_collisions::NameCollisions;
-use planned_elections::PlannedElections;
 use sessions::Sessions;
 
 pub use crate::configs::operation::ConfigOperation;
 pub use crate::error::ControllerError;
 pub use configs::{check_config, check_record_limit_enabled, check_topic_operations, is_broker_config_settable};
-pub use election::unclean_elections;
+pub use elections::log_evidence::{LogEvidence, LogHistory};
+pub use elections::unclean_elections;
 pub use full_disks::{FullReplica, FullReplicas};
-pub use log_evidence::{LogEvidence, LogHistory};
 pub use requests::{
     AlterConfigs, AlterPartition, AlterPartitions, AlteredPartition, AlteredPartitions, ControllerRequest,
     ControllerResponse, CreatePartitionsTopic, CreateTopic, CreateTopics, CreatedTopic, CreatedTopicDetail, Decided,
@@ -171,7 +167,7 @@ impl Controller {
         self.planned_elections = PlannedElections::default();
         self.balancing = Balancing::new(image, now_ms);
         // By then, heartbeats have reported which logs are offline.
-        self.next_retry_ms = Some(now_ms.saturating_add(election::RETRY_INTERVAL_MS));
+        self.next_retry_ms = Some(now_ms.saturating_add(elections::RETRY_INTERVAL_MS));
         let mut unfenced = vec![];
         for broker in image.brokers.values().filter(|broker| !broker.fenced) {
             self.sessions.begin(broker.broker_id, broker.broker_epoch, image.offset, now_ms);

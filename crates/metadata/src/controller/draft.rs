@@ -2,8 +2,8 @@
 
 use vltava_types::{BrokerId, DirectoryId, LeaderEpoch, MetadataOffset, TopicId, TopicPartition};
 
-use super::log_evidence::ReportedLog;
-use super::partition_update::PartitionUpdate;
+use super::elections::log_evidence::ReportedLog;
+use super::elections::partition_update::PartitionUpdate;
 use super::sessions::Sessions;
 use super::{ControllerConfig, ControllerError, Decision};
 use crate::balancer::{LoadReport, Settings};

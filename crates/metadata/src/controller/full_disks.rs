@@ -1,4 +1,4 @@
-//! Replicas in full log directories. They lead only if no other in-sync replica can ([`super::partition_update`]).
+//! Replicas in full log directories. They lead only if no other in-sync replica can ([`super::elections::partition_update`]).
 //!
 //! The reports are part of the broker's session and not of the metadata log. A broker repeats its report while a directory
 //! is full, so a new controller learns of it, and a report that is not repeated expires.

@@ -7,8 +7,8 @@ use vltava_types::{BrokerId, ErrorCode, MetadataOffset, TopicPartition};
 
 use super::brokers::{check_broker_epoch, remove_from_isrs, set_fenced, set_unfenced};
 use super::draft::{Draft, error};
-use super::log_evidence::ReportedLog;
-use super::planned_elections::elect_successors;
+use super::elections::log_evidence::ReportedLog;
+use super::elections::planned_elections::elect_successors;
 use super::{Controller, ControllerError, Decision, Heartbeat, HeartbeatReply};
 use crate::elections::ElectionState;
 use crate::image::ClusterImage;

@@ -1,7 +1,7 @@
 //! Partition reassignment (KIP-455).
 //!
 //! During a reassignment, the replica list holds the target replicas followed by the removing ones. It completes when
-//! every target replica is in the ISR and no removing replica is. [`super::partition_update`] detects that in the
+//! every target replica is in the ISR and no removing replica is. [`super::elections::partition_update`] detects that in the
 //! change that causes it. A removing leader is replaced once it has confirmed that the ISR has its `acks=1` records.
 //!
 //! After a cancellation or redirection, a replica that was being added and is no longer wanted is both adding and

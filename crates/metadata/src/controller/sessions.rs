@@ -20,7 +20,7 @@ use std::sync::Arc;
 use vltava_types::{BrokerEpoch, BrokerId, DirectoryId, MetadataOffset, TopicPartition};
 
 use super::Heartbeat;
-use super::log_evidence::ReportedLog;
+use super::elections::log_evidence::ReportedLog;
 use crate::balancer::{CORDONED_LOG_DIRS, DirectoryLoad, LoadReport, is_cordoned};
 use crate::delays::DelayEstimator;
 use crate::image::ClusterImage;

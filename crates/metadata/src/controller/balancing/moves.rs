@@ -8,9 +8,9 @@ use crate::balancer::{
     BalancerRecord, BrokerState, OwnMove, PlannedMove, Reason, Settings, Vacancy, may_hold_last_copy,
 };
 use crate::controller::draft::{Draft, MAX_ABSENCE_MS};
+use crate::controller::elections::partition_update::Election;
+use crate::controller::elections::planned_elections;
 use crate::controller::handover::Handovers;
-use crate::controller::partition_update::Election;
-use crate::controller::planned_elections;
 use crate::controller::reassignment::{cancel, reassign};
 use crate::features::BALANCER_VERSION;
 use crate::image::{ClusterImage, PartitionImage};

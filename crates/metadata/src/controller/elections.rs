@@ -1,17 +1,22 @@
 //! What triggers elections besides broker events: ElectLeaders requests, expired waits, and preferred leader balancing.
 //!
-//! [`super::partition_update`] chooses the leader.
+//! [`partition_update`] chooses the leader.
+
+mod log_comparison;
+pub(super) mod log_evidence;
+pub(super) mod partition_update;
+pub(super) mod planned_elections;
 
 use std::collections::BTreeMap;
 
 use vltava_types::{BrokerId, ErrorCode, TopicPartition};
 
 use super::draft::{Draft, error};
-use super::partition_update::Election;
 use super::{Controller, ControllerError, Decision, ElectionType};
 use crate::elections::ElectionState;
 use crate::image::{ClusterImage, PartitionImage};
 use crate::record::MetadataRecord;
+use partition_update::Election;
 
 /// Bounds the size of one decision. A later tick handles the remaining partitions.
 const MAX_ELECTIONS_PER_BALANCING: usize = 1000;

@@ -11,8 +11,8 @@ use std::cmp::Ordering;
 
 use vltava_types::{BrokerId, LeaderEpoch, Offset, TopicPartition, mutation};
 
-use super::draft::Draft;
 use super::log_evidence::{BLANK_LOG, ReportedLog};
+use crate::controller::draft::Draft;
 use crate::elections::ElectionState;
 use crate::image::PartitionImage;
 

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use vltava_types::{BrokerId, LeaderEpoch, TopicPartition, mutation};
 
-use super::draft::Draft;
+use crate::controller::draft::Draft;
 use crate::features::CONTROLLER_VERSION;
 use crate::image::ClusterImage;
 
@@ -19,19 +19,19 @@ use crate::image::ClusterImage;
 const MAX_WAIT_MS: i64 = 5000;
 
 /// Below this level a leader may not know the record, so it is replaced at once.
-pub(super) fn are_enabled(image: &ClusterImage) -> bool {
+pub(in crate::controller) fn are_enabled(image: &ClusterImage) -> bool {
     CONTROLLER_VERSION.level(image) >= 4 && !mutation::is_off("planned-election")
 }
 
 /// When this controller first saw each planned election.
 #[derive(Debug, Default)]
-pub(super) struct PlannedElections {
+pub(in crate::controller) struct PlannedElections {
     seen_ms: BTreeMap<(TopicPartition, LeaderEpoch), i64>,
 }
 
 impl PlannedElections {
     /// Gives up the elections that their leaders have not confirmed in time.
-    pub(super) fn cancel_overdue(&mut self, draft: &mut Draft<'_>, now_ms: i64) {
+    pub(in crate::controller) fn cancel_overdue(&mut self, draft: &mut Draft<'_>, now_ms: i64) {
         let known = std::mem::take(&mut self.seen_ms);
         for &id in draft.image.successors.clone().keys() {
             let mut update = draft.update(id);
@@ -54,7 +54,11 @@ impl PlannedElections {
 /// Elects the followers that a stopping broker has named. The draft must show that it stops.
 ///
 /// Such an election may still lose records, as may the next one if the successor stops too.
-pub(super) fn elect_successors(draft: &mut Draft<'_>, stopping: BrokerId, successors: &[(TopicPartition, BrokerId)]) {
+pub(in crate::controller) fn elect_successors(
+    draft: &mut Draft<'_>,
+    stopping: BrokerId,
+    successors: &[(TopicPartition, BrokerId)],
+) {
     for &(id, successor) in successors {
         if draft.image.partition(id.topic_id, id.partition).is_some_and(|it| it.leader == Some(stopping)) {
             let mut update = draft.update(id);

@@ -2,7 +2,7 @@
 
 use vltava_types::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 
-use super::LogEnd;
+use crate::controller::LogEnd;
 use crate::elections::{LogPosition, is_later_epoch};
 
 /// The part of a heartbeat that protects intact replicas from a damaged one. Each list but `successors` has at
@@ -56,11 +56,11 @@ impl LogHistory {
 
 /// One replica's report for an election.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct ReportedLog {
-    pub(super) end: LogEnd,
+pub(in crate::controller) struct ReportedLog {
+    pub(in crate::controller) end: LogEnd,
     pub(super) history: LogHistory,
     /// The report as it was made, if the log has a later epoch than the partition.
-    pub(super) later: Option<Box<Self>>,
+    pub(in crate::controller) later: Option<Box<Self>>,
 }
 
 /// Stands in for a report that an election disregards.
@@ -87,7 +87,7 @@ pub(super) static BLANK_LOG: ReportedLog = ReportedLog {
 impl ReportedLog {
     /// A last epoch above the partition's comes from newer metadata, from another cluster, or from corruption, because no
     /// CRC covers a batch's epoch. It cannot be compared with the others, and is treated as no epoch.
-    pub(super) fn new(mut end: LogEnd, history: Option<&LogHistory>) -> Self {
+    pub(in crate::controller) fn new(mut end: LogEnd, history: Option<&LogHistory>) -> Self {
         let mut history = history.cloned().unwrap_or_default();
         let later = is_later_epoch(end.last_epoch, end.leader_epoch)
             .then(|| Box::new(Self { end, history: history.clone(), later: None }));

@@ -34,9 +34,9 @@ use std::sync::Arc;
 
 use vltava_types::{BrokerId, LeaderEpoch, Offset, TopicPartition, mutation};
 
-use super::draft::Draft;
 use super::log_comparison::Comparison;
 use super::planned_elections;
+use crate::controller::draft::Draft;
 use crate::elections::{ElectionState, OutageState};
 use crate::features::BALANCER_VERSION;
 use crate::image::{ClusterImage, PartitionImage};
@@ -45,7 +45,7 @@ use crate::recovery;
 
 /// The kind of election that a change runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Election {
+pub(in crate::controller) enum Election {
     /// Keeps the leader if it is still eligible. Otherwise elects one by steps 1 to 3 of the module comment, and by
     /// step 4 if the topic enables unclean elections.
     Online,
@@ -56,17 +56,17 @@ pub(super) enum Election {
 }
 
 /// A pending change of one partition. The caller edits the replicas, the ISR and the reassignment in `target`.
-pub(super) struct PartitionUpdate {
-    pub(super) target: PartitionImage,
-    pub(super) election: Election,
-    pub(super) state: ElectionState,
+pub(in crate::controller) struct PartitionUpdate {
+    pub(in crate::controller) target: PartitionImage,
+    pub(in crate::controller) election: Election,
+    pub(in crate::controller) state: ElectionState,
     /// The replica that is to lead next.
-    pub(super) successor: Option<BrokerId>,
+    pub(in crate::controller) successor: Option<BrokerId>,
     /// Whether the leader has proposed its ISR or a larger one. If it knows that it is to be replaced, that confirms
     /// that its successors have all its `acks=1` records.
-    pub(super) is_leader_ready: bool,
+    pub(in crate::controller) is_leader_ready: bool,
     /// Whether the leader has proposed the new ISR, and may therefore commit with it.
-    pub(super) is_proposal: bool,
+    pub(in crate::controller) is_proposal: bool,
     partition: TopicPartition,
     before: Arc<PartitionImage>,
     /// The replicas that may lead only after a comparison of the logs.
@@ -76,7 +76,7 @@ pub(super) struct PartitionUpdate {
 }
 
 impl PartitionUpdate {
-    pub(super) fn new(image: &ClusterImage, partition: TopicPartition) -> Self {
+    pub(in crate::controller) fn new(image: &ClusterImage, partition: TopicPartition) -> Self {
         let before = image.partition(partition.topic_id, partition.partition).expect("the partition exists");
         Self {
             target: PartitionImage::clone(before),
@@ -95,20 +95,20 @@ impl PartitionUpdate {
 
     /// The broker had an unclean shutdown, so its log may lack its tail. It moves from the ISR or ELR to the last known
     /// ELR.
-    pub(super) fn on_unclean_shutdown(&mut self, broker_id: BrokerId) {
+    pub(in crate::controller) fn on_unclean_shutdown(&mut self, broker_id: BrokerId) {
         self.target.isr.retain(|member| *member != broker_id);
         self.to_compare.push(broker_id);
     }
 
     /// The broker's log is corrupt or its disk has failed. It leaves all three sets, unless no other candidate is left.
     /// In that case it goes to the last known ELR, because dropping it would lose the records that it still holds.
-    pub(super) fn on_log_failure(&mut self, broker_id: BrokerId) {
+    pub(in crate::controller) fn on_log_failure(&mut self, broker_id: BrokerId) {
         self.target.isr.retain(|member| *member != broker_id);
         self.failed.push(broker_id);
     }
 
     /// The broker's log no longer exists. It leaves all three sets, even if it was the last copy.
-    pub(super) fn on_log_lost(&mut self, broker_id: BrokerId) {
+    pub(in crate::controller) fn on_log_lost(&mut self, broker_id: BrokerId) {
         self.target.isr.retain(|member| *member != broker_id);
         self.lost.push(broker_id);
         self.state.damaged.push(broker_id);
@@ -116,7 +116,7 @@ impl PartitionUpdate {
 
     /// A follower has records that the leader lacks, or a replica has later epochs than the partition. No replica stays
     /// eligible, so that all logs are compared.
-    pub(super) fn on_refusal(&mut self, broker_id: BrokerId) {
+    pub(in crate::controller) fn on_refusal(&mut self, broker_id: BrokerId) {
         // A leader refuses for no other reason.
         self.state.outage.later_logs.extend(self.before.leader.filter(|leader| *leader == broker_id));
         self.target.isr.clear();
@@ -124,12 +124,12 @@ impl PartitionUpdate {
     }
 
     /// The next leader may lack records that were acknowledged with `acks=1`. The former one sets them aside.
-    pub(super) fn keep_former_leaders_tail(&mut self) {
+    pub(in crate::controller) fn keep_former_leaders_tail(&mut self) {
         self.state.handover_epoch = LeaderEpoch(self.before.leader_epoch.value() + 1);
     }
 
     /// Returns the change as records. There are none if the partition is unchanged.
-    pub(super) fn resolve(mut self, draft: &Draft<'_>) -> Vec<MetadataRecord> {
+    pub(in crate::controller) fn resolve(mut self, draft: &Draft<'_>) -> Vec<MetadataRecord> {
         let partition = self.partition;
         let may_lead = |broker_id: BrokerId| draft.may_lead(broker_id, partition);
         let replicas = &self.target.replicas;
