@@ -132,12 +132,13 @@ wire_frames! {
         20 => Voters { voters },
         21 => Mirror { 0: record },
         22 => Remote { 0: record },
-        23 => ElectionState { partition, state } if state.outage == OutageState::default(),
+        23 => ElectionState { partition, state } if state.outage == OutageState::default() && state.redundant.is_empty(),
         24 => IpQuota { 0: quota },
         25 => Balancer { 0: record },
         26 => PlannedElection { partition, successor },
-        27 version 2 => ElectionState { partition, state },
+        27 version 2 => ElectionState { partition, state } if state.redundant.is_empty(),
         28 => Lineage { controller, offset },
+        29 version 3 => ElectionState { partition, state },
     }
 }
 
@@ -226,7 +227,7 @@ wire_struct! {
     ElectionState {
         unverified_epoch, missing_below, overruled, damaged, sole_copy, handover_epoch, deleted, unreported_fork,
         fork_points,
-    } unless default since 2 { outage }
+    } unless default { outage since 2, redundant since 3 }
 }
 wire_struct! { OutageState { lost, abandoned_epoch, is_loss_accepted, later_logs } }
 wire_enum! {
@@ -392,6 +393,19 @@ mod tests {
             ["eligible.leader.replicas.version", "group.version", "transaction.version"].map(kind),
             [12, 14, 14]
         );
+    }
+
+    #[test]
+    fn an_election_state_has_the_oldest_type_that_holds_it() {
+        let partition = TopicPartition { topic_id: TopicId::ZERO, partition: vltava_types::PartitionIndex(0) };
+        let ids = |count| vec![vltava_types::BrokerId(3); count];
+        for (lost, redundant, kind) in [(0, 0, 23), (1, 0, 27), (0, 1, 29), (1, 1, 29)] {
+            let outage = OutageState { lost: ids(lost), ..OutageState::default() };
+            let state = ElectionState { outage, redundant: ids(redundant), ..ElectionState::default() };
+            let records = vec![MetadataRecord::ElectionState { partition, state }];
+            let bytes = encode_records(&records);
+            assert_eq!((bytes[5], decode_records_strictly(&bytes)), (kind, Ok(records)));
+        }
     }
 
     /// A record from a release that predates the last known ELR.

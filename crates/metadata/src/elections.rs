@@ -30,6 +30,9 @@ pub struct ElectionState {
     /// position that a winner has reported. The partition may have abandoned the replica's records beyond it.
     pub fork_points: Vec<(BrokerId, Option<LogPosition>)>,
     pub outage: OutageState,
+    /// The replicas with a fork point that hold no last copy, because each election that they have missed chose a log
+    /// that was shown to be complete. The balancer may replace them. It is recorded from `controller.version` 5 on.
+    pub redundant: Vec<BrokerId>,
 }
 
 /// What a partition needs to come back from an outage. It is recorded from `controller.version` 4 on.
@@ -74,6 +77,11 @@ impl ElectionState {
         CONTROLLER_VERSION.level(image) >= 4
     }
 
+    /// Whether the cluster has finalized the level at which [`ElectionState::redundant`] is recorded.
+    pub(crate) fn has_redundant_replicas(image: &ClusterImage) -> bool {
+        CONTROLLER_VERSION.level(image) >= 5
+    }
+
     #[must_use]
     pub fn of(image: &ClusterImage, partition: TopicPartition) -> Self {
         image.elections.get(&partition).cloned().unwrap_or_default()
@@ -94,15 +102,24 @@ impl ElectionState {
     }
 
     /// Call this after [`ElectionState::unverified_epoch`] has risen, with the replicas whose logs may differ from that of
-    /// the winner, if there is one.
-    pub(crate) fn begin_fork(&mut self, absent: impl Iterator<Item = BrokerId>, winner: Option<BrokerId>) {
+    /// the winner, if there is one. `is_complete` says that the leader's log was shown to have every committed record.
+    pub(crate) fn begin_fork(
+        &mut self,
+        absent: impl Iterator<Item = BrokerId>,
+        winner: Option<BrokerId>,
+        is_complete: bool,
+    ) {
         self.unreported_fork.get_or_insert(self.unverified_epoch);
         // A winner from an abandoned history cannot tell where it left the current one.
         let may_be_abandoned = self.fork_points.iter().any(|(id, known)| Some(*id) == winner && known.is_some());
         for replica in absent {
             if self.fork_point(replica).is_none() {
                 self.fork_points.push((replica, None));
+                self.redundant.push(replica);
             }
+        }
+        if may_be_abandoned || !is_complete {
+            self.redundant.clear();
         }
         if may_be_abandoned {
             self.lower_fork_points(LOG_START);

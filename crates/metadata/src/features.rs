@@ -29,8 +29,9 @@ pub const BALANCER_VERSION: Feature = Feature { name: "balancer.version", min_le
 /// Level 1 enables changes of the quorum's voters (KIP-853), and brokers' reports of full log directories. Level 2 gives
 /// the cluster a formation id, by which its nodes refuse another cluster with the same cluster id. Level 3 records
 /// each partition's [`crate::ElectionState`], and enables `controller_mutation_rate` and `max.decompressed.message.bytes`.
-/// Level 4 records planned elections, and keeps the candidates of an ISR that its leader has not confirmed.
-pub const CONTROLLER_VERSION: Feature = Feature { name: "controller.version", min_level: 0, max_level: 4 };
+/// Level 4 records planned elections, and keeps the candidates of an ISR that its leader has not confirmed. Level 5
+/// records the absent replicas that hold no last copy ([`crate::ElectionState::redundant`]).
+pub const CONTROLLER_VERSION: Feature = Feature { name: "controller.version", min_level: 0, max_level: 5 };
 
 /// Eligible leader replicas (KIP-966). Every cluster has them.
 pub const ELIGIBLE_LEADER_REPLICAS_VERSION: Feature =

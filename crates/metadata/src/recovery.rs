@@ -152,7 +152,7 @@ pub(crate) fn skip_forgotten(image: &ClusterImage, last: BrokerEpoch) -> Vec<Met
     for (id, partition) in image.partitions() {
         let Ok(epoch) = raise_epoch(partition.leader_epoch.0.into(), last + 1 - current) else { continue };
         let mut state = ElectionState { unverified_epoch: LeaderEpoch(epoch), ..ElectionState::of(image, id) };
-        state.begin_fork(partition.replicas.iter().copied(), None);
+        state.begin_fork(partition.replicas.iter().copied(), None, false);
         let TopicPartition { topic_id, partition } = id;
         let change = PartitionChange { topic_id, partition, bump_leader_epoch: true, ..PartitionChange::default() };
         records
@@ -168,7 +168,7 @@ fn unverified_elections(image: &ClusterImage) -> Vec<MetadataRecord> {
         let known = ElectionState::of(image, partition);
         let mut state = ElectionState { unverified_epoch: current.leader_epoch, overruled: vec![], ..known };
         (state.outage.later_logs, state.outage.is_loss_accepted) = (vec![], false);
-        state.begin_fork(current.replicas.iter().copied(), None);
+        state.begin_fork(current.replicas.iter().copied(), None, false);
         MetadataRecord::ElectionState { partition, state }
     });
     records.collect()

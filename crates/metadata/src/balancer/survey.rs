@@ -8,9 +8,7 @@ use std::sync::Arc;
 use vltava_types::{BrokerId, DirectoryId, Offset, PartitionEpoch, TopicId, TopicPartition};
 
 use super::planner::{self, Cluster, Disk, Goals, Mobility, Replica, Role};
-use super::{
-    BrokerState, Condition, DirectoryLoad, LoadReport, MoveStatus, Obstacle, Preview, Reason, Rebalance, Settings,
-};
+use super::{Condition, DirectoryLoad, LoadReport, MoveStatus, Obstacle, Preview, Reason, Rebalance, Settings};
 use crate::elections::{ElectionState, LogPosition};
 use crate::image::{ClusterImage, PartitionImage};
 use obstacles::{Blocker, Obstacles};
@@ -228,13 +226,16 @@ impl Survey {
                 let need = replicas.iter().filter_map(why_leaving).min();
                 let (leaving, staying) = replicas.iter().partition::<Vec<&Replica>, _>(|it| why_leaving(it).is_some());
                 let [leaving, staying] = [leaving, staying].map(|all| all.into_iter().map(|it| ids[it.broker]));
-                let blocker = self.blocker(id, image, leaving, staying, need);
+                let blocker = self.blocker(id, image, leaving.clone(), staying, need);
                 let is_pinned = self.image.balancer.pinned.contains_key(&id) && self.basis.purpose.rebalance.is_none();
                 let is_moving = image.is_reassigning() || self.image.balancer.moves.contains_key(&id);
                 let mobility = match blocker {
                     Some(blocker) => {
                         let rebalanced = self.basis.purpose.rebalance.as_ref().map(|_| Reason::Replicas);
-                        need.or(rebalanced).into_iter().for_each(|reason| obstacles.add(id, reason, blocker));
+                        if let Some(reason) = need.or(rebalanced) {
+                            obstacles.add(id, reason, blocker);
+                            obstacles.advise_drain(id, image, blocker, leaving);
+                        }
                         Mobility::Fixed
                     }
                     None if is_pinned || is_moving => Mobility::RepairOnly,
@@ -345,22 +346,35 @@ impl Survey {
         mut staying: impl Iterator<Item = BrokerId>,
         need: Option<Reason>,
     ) -> Option<Blocker> {
-        let is_down = |it: &BrokerId| !self.image.is_active(*it) || self.offline.contains_key(&(*it, id));
         let is_measured =
             |it: &BrokerId| self.reports.contains_key(it) || self.basis.conditions[it] == Condition::Active;
-        let of_leader = partition.leader.and_then(|leader| self.reports.get(&leader)).map(|report| &**report);
         let is_foreign = partition.is_reassigning() && !self.image.balancer.moves.contains_key(&id);
         if partition.leader.is_none() {
             Some(Blocker::NoLeader)
         } else if is_foreign && need != Some(Reason::Repair) {
             Some(Blocker::Reassigning)
-        } else if let Some(down) = staying.find(is_down) {
+        } else if let Some(down) = staying.find(|it| self.is_down(*it, id)) {
             Some(Blocker::Down(down))
-        } else if leaving.any(|replica| may_hold_last_copy(&self.image, id, replica, of_leader)) {
+        } else if leaving.any(|replica| self.must_keep(replica, id, partition)) {
             Some(Blocker::LastCopy)
         } else {
             (!partition.isr.iter().any(is_measured)).then_some(Blocker::Unreported)
         }
+    }
+
+    fn is_down(&self, replica: BrokerId, id: TopicPartition) -> bool {
+        !self.image.is_active(replica) || self.offline.contains_key(&(replica, id))
+    }
+
+    /// The preview of a drain has that drain in its conditions only, and not in its image.
+    fn is_draining(&self, broker: BrokerId) -> bool {
+        self.basis.conditions[&broker] == Condition::Draining
+    }
+
+    /// Whether a replica may hold a last copy that no drain has given up.
+    fn must_keep(&self, replica: BrokerId, id: TopicPartition, partition: &PartitionImage) -> bool {
+        let of_leader = partition.leader.and_then(|leader| self.reports.get(&leader)).map(|report| &**report);
+        !self.is_draining(replica) && may_hold_last_copy(&self.image, id, replica, of_leader)
     }
 }
 
@@ -375,8 +389,10 @@ fn imbalance(cluster: &Cluster, goals: &Goals, ids: &[BrokerId]) -> Imbalance {
     Imbalance { moves: moves.len() as u64, sources }
 }
 
-/// Whether a replica may have acknowledged records that the leader lacks, and could still bring them back. Draining its
-/// broker gives them up. `of_leader` is the leader's report.
+/// Whether a replica may have acknowledged records that the leader lacks, and could still bring them back. `of_leader`
+/// is the leader's report.
+///
+/// A replica that is removed all the same sets those records aside if its broker returns.
 pub(crate) fn may_hold_last_copy(
     image: &ClusterImage,
     id: TopicPartition,
@@ -384,16 +400,16 @@ pub(crate) fn may_hold_last_copy(
     of_leader: Option<&LoadReport>,
 ) -> bool {
     let Some(partition) = image.partition(id.topic_id, id.partition) else { return false };
-    let is_draining = matches!(image.balancer.brokers.get(&replica), Some(BrokerState::Draining { .. }));
-    if is_draining || partition.isr.contains(&replica) || partition.adding_replicas.contains(&replica) {
+    if partition.isr.contains(&replica) || partition.adding_replicas.contains(&replica) {
         return false;
     }
     let state = ElectionState::of(image, id);
     // Once the leader has committed other records there, the replica's are set aside whether it stays or not.
     let committed = of_leader.and_then(|report| report.find(id)).map(|(_, leader)| leader.high_watermark);
     let is_undecided = |(_, end): LogPosition| state.unreported_fork.is_some() || committed <= Some(end);
+    let is_superseded = state.overruled.contains(&replica) || state.redundant.contains(&replica);
     partition.leader_recovering
         || partition.last_known_eligible_replicas.contains(&replica)
         || state.missing_below > Offset(0)
-        || (state.fork_point(replica).is_some_and(is_undecided) && !state.overruled.contains(&replica))
+        || (state.fork_point(replica).is_some_and(is_undecided) && !is_superseded)
 }

@@ -336,31 +336,43 @@ impl<A: Wire, B: Wire, C: Wire> Wire for (A, B, C) {
     }
 }
 
+pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
 /// Encodes a struct as all its fields in order, without a frame. A `since` field is absent from frames of a lower
-/// version, and then takes the given default. Such a struct must be the last value in its frame.
+/// version, and then takes the given default. Such a struct must be the last value in its frame. An `unless default` field
+/// is also left out while it and all later ones have their defaults.
 macro_rules! wire_struct {
     (
         $name:ident { $($field:ident),* $(,)? }
         $(since $version:literal { $($later:ident = $absent:expr),* $(,)? })*
-        $(unless default since $optional_version:literal { $optional:ident })?
+        $(unless default { $($optional:ident since $optional_version:literal),+ })?
     ) => {
         impl Wire for $name {
             fn write(&self, out: &mut Vec<u8>) {
-                let Self { $($field,)* $($($later,)*)* $($optional)? } = self;
+                let Self { $($field,)* $($($later,)*)* $($($optional),+)? } = self;
                 $($field.write(out);)*
                 $($($later.write(out);)*)*
                 // The frame's guard chooses the version that matches.
-                $(if *$optional != Default::default() {
-                    $optional.write(out);
-                })?
+                $(
+                    let mut end = out.len();
+                    $(
+                        $optional.write(out);
+                        if !wire::is_default($optional) {
+                            end = out.len();
+                        }
+                    )+
+                    out.truncate(end);
+                )?
             }
 
             fn read(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
                 $(let $field = Wire::read(input)?;)*
                 $($(let $later = if input.version() < $version { $absent } else { Wire::read(input)? };)*)*
-                $(let $optional =
-                    if input.version() < $optional_version { Default::default() } else { Wire::read(input)? };)?
-                Ok(Self { $($field,)* $($($later,)*)* $($optional)? })
+                $($(let $optional =
+                    if input.version() < $optional_version { Default::default() } else { Wire::read(input)? };)+)?
+                Ok(Self { $($field,)* $($($later,)*)* $($($optional),+)? })
             }
 
             #[cfg(test)]
@@ -368,7 +380,7 @@ macro_rules! wire_struct {
                 Self {
                     $($field: Wire::sample(entropy),)*
                     $($($later: Wire::sample(entropy),)*)*
-                    $($optional: Wire::sample(entropy))?
+                    $($($optional: Wire::sample(entropy)),+)?
                 }
             }
         }

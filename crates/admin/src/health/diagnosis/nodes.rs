@@ -1,9 +1,12 @@
 //! The quorum, the brokers, their addresses and their disks.
 
+use std::collections::BTreeSet;
+
 use indicatif::HumanBytes;
 use vltava_types::HostPort;
 
 use super::balancer::{repair_outlook, voter_outlook};
+use crate::failures;
 use crate::health::facts::{Broker, Check, Directory, Facts, PartitionState, Quorum, Voter};
 use crate::health::finding::{Finding, Severity};
 use crate::remedies::Remedy;
@@ -121,8 +124,15 @@ fn fenced(id: i32, facts: &Facts) -> Finding {
         return Finding::warning(Check::Brokers, problem, fix);
     }
     if facts.partitions.values().any(|state| state.replicas.contains(&id)) {
-        let fix = format!("{start} move its replicas to other brokers:");
-        return Finding::warning(Check::Brokers, problem, fix).with_command(["brokers", "drain", &id_text]);
+        let drained = drained_with(id, facts);
+        let others = Vec::from_iter(drained.iter().filter(|other| **other != id));
+        let fix = match others.is_empty() {
+            true => format!("{start} move its replicas to other brokers:"),
+            false => format!("{start} and {} too, move their replicas to other brokers:", failures::brokers(others)),
+        };
+        return Finding::warning(Check::Brokers, problem, fix)
+            .with_command(["brokers", "drain"])
+            .with_operands(drained);
     }
     let fix = format!("{start} unregister it:");
     Finding::warning(Check::Brokers, problem, fix).with_command(["kafka-cluster", "unregister", "--id", &id_text])
@@ -139,13 +149,32 @@ fn start_it(outlook: Option<String>) -> String {
     format!("Start it with `vltava serve FILE`.{outlook} Only if it is gone for good,")
 }
 
-/// A move copies from the leader to a live broker that has no replica yet, or is already receiving one.
+/// The brokers that a drain of `id` must name. A move replaces all of a partition's absent replicas or none, so stopped
+/// brokers that share a partition are drained together.
+fn drained_with(id: i32, facts: &Facts) -> BTreeSet<i32> {
+    let is_stopped = |other: &i32| facts.is_down(*other) && !facts.is_cut_off(*other);
+    let stopped = |state: &PartitionState| Vec::from_iter(state.replicas.iter().copied().filter(is_stopped));
+    let mut shared = BTreeSet::from_iter(facts.partitions.values().map(stopped).filter(|all| all.len() > 1));
+    let mut drained = BTreeSet::from([id]);
+    loop {
+        let joined = Vec::from_iter(shared.extract_if(.., |all| all.iter().any(|it| drained.contains(it))).flatten());
+        if joined.is_empty() {
+            return drained;
+        }
+        drained.extend(joined);
+    }
+}
+
+/// A move copies from the leader to live brokers that have no replica yet, or are already receiving one.
 pub fn can_move_all(id: i32, facts: &Facts) -> bool {
+    let drained = drained_with(id, facts);
     let can_move = |state: &PartitionState| {
+        let leaving = state.replicas.iter().filter(|it| drained.contains(it) && !state.adding.contains(it)).count();
         let is_target = |other: &i32| !state.replicas.contains(other) || state.adding.contains(other);
-        state.leader.is_some() && facts.brokers.iter().any(|(other, broker)| !broker.is_fenced && is_target(other))
+        let targets = facts.brokers.iter().filter(|(other, broker)| !broker.is_fenced && is_target(other));
+        state.leader.is_some() && targets.take(leaving.max(1)).count() == leaving.max(1)
     };
-    facts.partitions.values().filter(|state| state.replicas.contains(&id)).all(can_move)
+    facts.partitions.values().filter(|state| state.replicas.iter().any(|it| drained.contains(it))).all(can_move)
 }
 
 pub fn disks(facts: &Facts) -> Vec<Finding> {

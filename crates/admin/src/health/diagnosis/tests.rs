@@ -374,6 +374,21 @@ fn a_drain_is_advised_only_if_it_can_complete() {
     assert!(advice(&[1, 3], None)[0].fix.contains("LOSES the records that the remaining replicas lack"));
 }
 
+#[test]
+fn stopped_brokers_that_share_a_partition_are_drained_together() {
+    let commands = |spares: i32| {
+        let found = findings(|facts| {
+            facts.brokers.extend((4..4 + spares).map(|id| (id, Broker::default())));
+            [2, 3].into_iter().for_each(|id| broker(facts, id).is_fenced = true);
+            partition(facts).isr = vec![1];
+        });
+        let of_brokers = found.into_iter().filter(|finding| finding.check == Check::Brokers);
+        Vec::from_iter(of_brokers.map(|finding| finding.command.unwrap_or_default().join(" ")))
+    };
+    assert_eq!(commands(2), ["brokers drain 2 3"; 2]);
+    assert_eq!(commands(1), [""; 2], "one broker cannot take both replicas");
+}
+
 /// A broker that leads the tiered partition with its own number.
 fn tiering(id: i32, partition: PartitionStatus) -> Status {
     let partitions = vec![PartitionStatus { topic: "t".to_owned(), partition: id, ..partition }];

@@ -1,12 +1,13 @@
 //! Words why a plan leaves a goal unmet. Partitions with the same cause share an [`Obstacle`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_types::{BrokerId, TopicPartition};
 
 use super::Survey;
 use crate::balancer::planner::{Outcome, Shortage};
 use crate::balancer::{Condition, Obstacle, Reason};
+use crate::image::PartitionImage;
 
 const MAX_NAMED_PARTITIONS: usize = 10;
 
@@ -28,11 +29,15 @@ pub(super) struct Obstacles<'a> {
     ids: &'a [BrokerId],
     /// The first partitions, and the number of all.
     blocked: BTreeMap<(Reason, Blocker), (Vec<String>, u64)>,
+    /// The brokers whose drain lifts all [`Blocker::Down`], and all [`Blocker::LastCopy`]. One command must name them,
+    /// because a move replaces all of a partition's absent replicas or none.
+    down: BTreeSet<BrokerId>,
+    last_copies: BTreeSet<BrokerId>,
 }
 
 impl<'a> Obstacles<'a> {
     pub(super) const fn new(survey: &'a Survey, ids: &'a [BrokerId]) -> Self {
-        Self { survey, ids, blocked: BTreeMap::new() }
+        Self { survey, ids, blocked: BTreeMap::new(), down: BTreeSet::new(), last_copies: BTreeSet::new() }
     }
 
     pub(super) fn add(&mut self, id: TopicPartition, reason: Reason, blocker: Blocker) {
@@ -40,6 +45,29 @@ impl<'a> Obstacles<'a> {
         *count += 1;
         if names.len() < MAX_NAMED_PARTITIONS {
             names.push(format!("{}-{}", self.survey.image.topics[&id.topic_id].name, id.partition));
+        }
+    }
+
+    /// Notes the brokers whose drain would let a blocked partition move. `leaving` are the replicas to replace.
+    pub(super) fn advise_drain(
+        &mut self,
+        id: TopicPartition,
+        partition: &PartitionImage,
+        blocker: Blocker,
+        leaving: impl Iterator<Item = BrokerId>,
+    ) {
+        let survey = self.survey;
+        match blocker {
+            Blocker::Down(_) => {
+                self.down.extend(
+                    partition.target_replicas().filter(|it| survey.is_draining(*it) || survey.is_down(*it, id)),
+                );
+            }
+            Blocker::LastCopy => {
+                self.last_copies
+                    .extend(leaving.filter(|it| survey.is_draining(*it) || survey.must_keep(*it, id, partition)));
+            }
+            _ => {}
         }
     }
 
@@ -92,12 +120,15 @@ impl<'a> Obstacles<'a> {
         match blocker {
             Blocker::NoLeader => "there is no leader to copy from; see `vltava doctor`".to_owned(),
             Blocker::Reassigning => "another reassignment is in progress; see `vltava reassign list`".to_owned(),
-            Blocker::Down(id) => format!("the replica on broker {id} is down; restart the broker, or drain it too"),
-            Blocker::LastCopy => {
-                "the replica that is gone may have records that the leader lacks; restart its broker, \
-                                  or give them up with `vltava brokers drain`"
-                    .to_owned()
-            }
+            Blocker::Down(id) => format!(
+                "the replica on broker {id} is down; restart the broker, or drain it too with {}",
+                drain_command(&self.down)
+            ),
+            Blocker::LastCopy => format!(
+                "the replica that is gone may have records that the leader lacks; restart its broker, or give them up \
+                 with {}",
+                drain_command(&self.last_copies)
+            ),
             Blocker::Unreported => "no in-sync replica has reported its size; see `vltava doctor`".to_owned(),
             Blocker::Shortage(Shortage::Brokers, replicas) => {
                 let active = self.survey.basis.conditions.values().filter(|it| **it == Condition::Active).count();
@@ -112,6 +143,10 @@ impl<'a> Obstacles<'a> {
                 .to_owned(),
         }
     }
+}
+
+fn drain_command(brokers: &BTreeSet<BrokerId>) -> String {
+    format!("`vltava brokers drain {}`", Vec::from_iter(brokers.iter().map(BrokerId::to_string)).join(" "))
 }
 
 impl Obstacle {

@@ -84,8 +84,9 @@ impl Balancing {
             let of_leader = partition.leader.and_then(|leader| draft.load(leader));
             // A new controller waits for the report that may have allowed the move.
             let is_known = of_leader.is_some() || partition.leader.is_none();
-            let may_lose_records =
-                is_known && partition.removing_replicas.iter().any(|it| may_hold_last_copy(&image, id, *it, of_leader));
+            let is_draining = |it| matches!(image.balancer.brokers.get(it), Some(BrokerState::Draining { .. }));
+            let must_keep = |it| !is_draining(it) && may_hold_last_copy(&image, id, *it, of_leader);
+            let may_lose_records = is_known && partition.removing_replicas.iter().any(must_keep);
             if !partition.is_reassigning() && copying.is_empty() {
                 self.completed_moves += 1;
                 forget(draft, id);

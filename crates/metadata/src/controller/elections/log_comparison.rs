@@ -232,6 +232,14 @@ impl<'a> Comparison<'a> {
         state.overruled.extend(losers.map(|(loser, _)| loser.id));
     }
 
+    /// Whether the log of `leader` has every committed record, unless two disks are damaged. That takes a member's complete
+    /// log, and a second member: a single log may be a snapshot.
+    pub(super) fn proves_complete(&self, leader: BrokerId) -> bool {
+        let Some((_, log)) = self.reported().find(|(replica, _)| replica.id == leader) else { return false };
+        let members = || self.reported_members().filter(|(member, _)| !member.is_overruled);
+        members().count() >= 2 && members().any(|member| self.is_complete(member) && log.contains(member.1))
+    }
+
     fn can_decide(&self) -> bool {
         if self.has(Presence::Available) {
             return false;

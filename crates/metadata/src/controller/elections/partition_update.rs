@@ -73,6 +73,8 @@ pub(in crate::controller) struct PartitionUpdate {
     to_compare: Vec<BrokerId>,
     failed: Vec<BrokerId>,
     lost: Vec<BrokerId>,
+    /// Whether the leader is from the ISR or ELR, or a comparison has shown that its log is complete.
+    is_leader_complete: bool,
 }
 
 impl PartitionUpdate {
@@ -90,6 +92,7 @@ impl PartitionUpdate {
             to_compare: vec![],
             failed: vec![],
             lost: vec![],
+            is_leader_complete: true,
         }
     }
 
@@ -119,6 +122,7 @@ impl PartitionUpdate {
     pub(in crate::controller) fn on_refusal(&mut self, broker_id: BrokerId) {
         // A leader refuses for no other reason.
         self.state.outage.later_logs.extend(self.before.leader.filter(|leader| *leader == broker_id));
+        self.state.redundant.retain(|replica| *replica != broker_id);
         self.target.isr.clear();
         self.to_compare.clone_from(&self.target.replicas);
     }
@@ -154,7 +158,7 @@ impl PartitionUpdate {
             let (before, target) = (&self.before, &self.target);
             let has_matched = |id: &BrokerId| target.isr.contains(id) || (before.isr.contains(id) && may_lead(*id));
             let absent = before.replicas.iter().copied().filter(|id| !has_matched(id));
-            self.state.begin_fork(absent, target.leader.filter(|_| is_new_isr));
+            self.state.begin_fork(absent, target.leader.filter(|_| is_new_isr), self.is_leader_complete);
         }
         self.remember_last_leader();
         let was_lost = ElectionState::of(&draft.image, partition).outage.lost;
@@ -273,7 +277,9 @@ impl PartitionUpdate {
         let comparison = Comparison::new(draft, self.partition, target, state);
         let leader_epoch = LeaderEpoch(target.leader_epoch.value() + 1);
         state.outage.later_logs = comparison.later_logs().to_vec();
-        if let Some(leader) = comparison.winner() {
+        let winner = comparison.winner();
+        self.is_leader_complete = winner.is_some_and(|leader| comparison.proves_complete(leader));
+        if let Some(leader) = winner {
             comparison.record(leader, leader_epoch, state);
             if !comparison.has_members() {
                 target.leader_recovering = true;
@@ -346,6 +352,9 @@ impl PartitionUpdate {
         let is_unreported = state.unreported_fork.is_some();
         state.fork_points.retain(|(id, known)| target.leader != Some(*id) || (is_unreported && known.is_some()));
         state.unreported_fork.take_if(|_| state.fork_points.is_empty());
+        let has_fork_point = |replica: &BrokerId| state.fork_points.iter().any(|(id, _)| id == replica);
+        let is_recorded = ElectionState::has_redundant_replicas(image);
+        state.redundant.retain(|replica| is_recorded && target.replicas.contains(replica) && has_fork_point(replica));
         // The leader that lacked these records has handed over and fetched them, unless a removed replica has them.
         let are_all_in_sync = self.before.replicas.iter().chain(&target.replicas).all(|id| target.isr.contains(id));
         if are_all_in_sync && state.fork_points.is_empty() && state.unverified_epoch < target.leader_epoch {

@@ -6,8 +6,10 @@ use vltava_metadata::balancer::{
     BalancerReply, BalancerRequest, BrokerState, Condition, DirectoryLoad, LoadReport, Mode, Reason, Rebalance,
     ReplicaLoad, Status,
 };
-use vltava_metadata::controller::{ControllerConfig, ControllerRequest, ControllerResponse};
-use vltava_metadata::features::{BALANCER_VERSION, FeatureUpdate, SupportedFeatures, UpdateFeatures};
+use vltava_metadata::controller::{ControllerConfig, ControllerRequest, ControllerResponse, QuorumMember};
+use vltava_metadata::features::{
+    BALANCER_VERSION, CONTROLLER_VERSION, FeatureUpdate, SupportedFeatures, UpdateFeatures,
+};
 use vltava_metadata::{ClusterImage, ElectionState, MetadataRecord};
 use vltava_types::{BrokerId, DirectoryId, LeaderEpoch, Offset};
 
@@ -334,6 +336,107 @@ fn a_replica_that_missed_an_unverified_election_stays_until_the_leader_has_commi
         replicate(&mut world, TIMEOUT_SECONDS + 10);
         assert_eq!(world.image.replica_count(BrokerId(2)), replicas_left);
     }
+}
+
+const COMPLETE: &str = "end=t-0:0:10:complete epochs=0@0";
+const INCOMPLETE: &str = "end=t-0:0:10 epochs=0@0";
+
+/// Brokers 1 to 3 have crashed, and the first ones return with these logs. Nothing is written afterwards.
+fn after_outage(level: i16, logs: &[&str]) -> World {
+    let mut world = world("up 1 2 3 4 5; create t on=1,2,3 min.insync.replicas=3; down 1; down 2; down 3");
+    world.commit(&[MetadataRecord::FeatureLevel { name: CONTROLLER_VERSION.name.to_owned(), level }]);
+    restart(&mut world, 2, logs);
+    world
+}
+
+fn restart(world: &mut World, run: u8, logs: &[&str]) {
+    for (id, log) in (1..).zip(logs) {
+        world.run(&format!("register {id} run={run}"));
+        world.run(&format!("heartbeat {id} {log}"));
+    }
+    while world.image.partitions().any(|(_, partition)| partition.leader.is_none()) {
+        assert!(world.now_ms < 200_000, "no leader is elected");
+        wait(world, 1);
+    }
+    world.run("heartbeat 1 fork=0@10");
+}
+
+fn preview_obstacles(world: &World, drain: &[i32]) -> Vec<String> {
+    let drain = Vec::from_iter(drain.iter().copied().map(BrokerId));
+    let survey = world.controller.survey_for_preview(&world.image, &drain, None, world.now_ms).expect("known brokers");
+    survey.preview().obstacles.into_iter().map(|obstacle| obstacle.text).collect()
+}
+
+#[test]
+fn an_idle_partition_is_repaired_after_an_outage_if_a_second_candidate_confirms_a_complete_log() {
+    for logs in [[COMPLETE, COMPLETE], [COMPLETE, INCOMPLETE], [INCOMPLETE, COMPLETE]] {
+        let mut world = after_outage(5, &logs);
+        world.elect_controller();
+        replicate(&mut world, TIMEOUT_SECONDS + 10);
+        let (id, partition) = world.image.partitions().next().unwrap();
+        assert_eq!((counts(&world)[2], partition.isr.len()), (0, 3), "{logs:?}");
+        let state = ElectionState::of(&world.image, id);
+        assert!(state.fork_point(BrokerId(3)).is_some(), "if it returns, it must set aside what the leader lacks");
+    }
+}
+
+#[test]
+fn an_idle_partition_is_repaired_after_a_clean_shutdown_from_which_a_voter_does_not_return() {
+    let mut world = world("up 1 2 3 4; create t on=1,2,3 min.insync.replicas=3; down 1; down 2; down 3");
+    world.elect_controller();
+    let voter = |id| {
+        let is_live = id != 3;
+        let directory_id = DirectoryId::ZERO;
+        (BrokerId(id), QuorumMember { directory_id, port: 1, is_voter: true, is_live, is_caught_up: is_live })
+    };
+    world.controller.observe_quorum([1, 2, 3].map(voter).into());
+    world.run("up 1 2");
+    world.run("heartbeat 1 fork=0@10");
+    assert!(world.image.elections.values().any(|state| state.fork_point(BrokerId(3)).is_some()));
+    replicate(&mut world, TIMEOUT_SECONDS + 10);
+    assert_eq!(counts(&world), [1, 1, 0, 1]);
+}
+
+#[test]
+fn a_replica_stays_once_a_later_election_has_chosen_an_unconfirmed_log() {
+    let mut world = after_outage(5, &[COMPLETE, COMPLETE]);
+    world.run("config topic:t min.insync.replicas=2");
+    for line in ["isr t-0 1,2", "down 1", "down 2"] {
+        world.run(line);
+    }
+    restart(&mut world, 3, &[INCOMPLETE, INCOMPLETE]);
+    replicate(&mut world, TIMEOUT_SECONDS + 10);
+    assert_obstacle(&mut world, "may have records that the leader lacks");
+    assert_eq!(counts(&world)[2], 1);
+}
+
+#[test]
+fn the_advised_drain_gives_up_possible_last_copies() {
+    let cases: [(i16, &[&str], &[i32], &str); 2] = [
+        (5, &[COMPLETE], &[2, 3], "`vltava brokers drain 2 3`"),
+        (4, &[COMPLETE; 2], &[3], "`vltava brokers drain 3`"),
+    ];
+    for (level, logs, lost, command) in cases {
+        let mut world = after_outage(level, logs);
+        // With more brokers, the loss of two is no large outage.
+        world.run("up 6");
+        world.run("create others on=4,5,6");
+        replicate(&mut world, TIMEOUT_SECONDS + 10);
+        assert_obstacle(&mut world, command);
+        assert_eq!(counts(&world)[..3], [1, 1, 1]);
+        assert_eq!(preview_obstacles(&world, lost), [""; 0]);
+        lost.iter().for_each(|id| set(&mut world, *id, Some(BrokerState::Draining { max_moves: 1 })));
+        replicate(&mut world, 10);
+        assert!(lost.iter().all(|id| world.image.replica_count(BrokerId(*id)) == 0), "{:?}", counts(&world));
+        assert!(world.image.partitions().all(|(_, partition)| partition.isr.len() == 3));
+    }
+}
+
+#[test]
+fn a_drain_that_another_absent_replica_blocks_names_both_brokers() {
+    let world = world("up 1 2 3 4 5; create t on=1,2,3; down 2; down 3");
+    let advice = "the replica on broker 3 is down; restart the broker, or drain it too with `vltava brokers drain 2 3`";
+    assert_eq!(preview_obstacles(&world, &[2]), [advice]);
 }
 
 #[test]

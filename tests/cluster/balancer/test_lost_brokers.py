@@ -1,0 +1,75 @@
+"""After an outage from which brokers do not return, the balancer or the doctor's advice restores full replication."""
+
+import json
+import shlex
+
+import pytest
+from test_balancer import add_node
+
+from harness import doctor
+from harness.balancing import configure
+from harness.commands import run_vltava
+from harness.processes import REPLICATED, Cluster, kill_together, wait_for
+from harness.topics import consume, create_topic, produce
+
+TOPIC = "idle"
+
+#: The second partition stays empty, as most of `__consumer_offsets` do.
+PARTITIONS = 2
+
+
+def outage(cluster: Cluster, lost: list[int]) -> list[bytes | None]:
+    """Kills all nodes, starts all but the lost ones, and adds a broker for each of those. Returns the values."""
+    create_topic(cluster, TOPIC, PARTITIONS, 3)
+    reports = produce(cluster, TOPIC, [{"value": str(number).encode(), "partition": 0} for number in range(20)])
+    kill_together(cluster.nodes)
+    cluster.brokers[:] = [broker for broker in cluster.brokers if broker.node_id not in lost]
+    cluster.start()
+    for node_id in lost:
+        add_node(cluster, node_id + 10)
+    return [report.value() for report in reports]
+
+
+def findings(cluster: Cluster, check: str) -> list[dict]:
+    done = run_vltava("doctor", "-b", cluster.bootstrap, "-o", "json", "--timeout", 6, code=None)
+    return [row for row in json.loads(done.stdout) if row["check"] == check]
+
+
+def follow(cluster: Cluster, words: str) -> None:
+    """Runs the first command with these words that the doctor prints for a broker."""
+    def printed() -> list[str]:
+        return [row["command"] for row in findings(cluster, "brokers") if words in (row["command"] or "")]
+
+    run_vltava(*shlex.split(wait_for(f"the advice to {words}", printed, 90, interval=1)[0])[1:])
+
+
+def assert_restored(cluster: Cluster, written: list[bytes | None]) -> None:
+    running = {broker.node_id for broker in cluster.running()}
+
+    def members() -> list[tuple[set[int], set[int]]]:
+        return [(set(partition["replicas"]), set(partition["isr"])) for partition in cluster.topic(TOPIC).values()]
+
+    wait_for("three replicas in sync", lambda: members() == [(running, running)] * PARTITIONS, 60)
+    assert [record.value() for record in consume(cluster, TOPIC, len(written))] == written
+    doctor.wait_cleared(cluster, "^(critical|warning) (partitions|balancer)|set-aside")
+
+
+@pytest.mark.long
+def test_the_balancer_replaces_a_lost_broker_in_idle_partitions(make_cluster):
+    cluster = make_cluster(**REPLICATED, vltava_balancer_max_disk_percent="100")
+    written = outage(cluster, [3])
+    configure(cluster, dead_broker_timeout_ms=3000)
+    assert_restored(cluster, written)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("lost", [[3], [2, 3]], ids=["one", "two"])
+def test_the_printed_remedies_replace_lost_brokers(make_cluster, lost):
+    # Two lost brokers of three would take the quorum with them.
+    cluster = make_cluster(separate_controller=len(lost) > 1, **REPLICATED, vltava_balancer_max_disk_percent="100")
+    written = outage(cluster, lost)
+    follow(cluster, "drain")
+    assert_restored(cluster, written)
+    for _ in lost:
+        follow(cluster, "unregister")
+    doctor.wait_cleared(cluster, "is fenced")
