@@ -6,6 +6,7 @@
 //! Invariant: what `broker`, `mirror` and `remote` share with the tools is here, so that they do not depend on `admin`.
 
 pub mod balancer;
+pub mod elections;
 pub mod inventory;
 pub mod mirrors;
 pub mod redrive_checks;

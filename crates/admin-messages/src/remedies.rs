@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 /// The maximum number of partitions that one line names.
 const MAX_NAMED: usize = 5;
 
+/// Replaces the advice of an unclean election while the wait may end by itself.
+const SEE_WAIT: &str = "`vltava doctor` shows whether the wait has a time limit.";
+
 /// If nodes report several for one partition, the first is the most telling.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(tag = "name", rename_all = "kebab-case")]
@@ -76,6 +79,10 @@ pub struct Outage {
     pub cause: Cause,
     /// Whether another replica leads them.
     pub has_leader: bool,
+    /// Whether the controller may elect a running replica unasked, once it has waited for the absent ones. Only the
+    /// controller knows whether it will.
+    #[serde(default)]
+    pub may_elect_unasked: bool,
     pub partitions: Vec<(String, i32)>,
 }
 
@@ -199,7 +206,7 @@ impl fmt::Display for Remedy {
 
 impl fmt::Display for Outage {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { cause, has_leader, partitions } = self;
+        let Self { cause, has_leader, may_elect_unasked, partitions } = self;
         let joined = |between: &str, separator: &str| {
             let names = partitions.iter().take(MAX_NAMED).map(|(topic, index)| format!("{topic}{between}{index}"));
             Vec::from_iter(names).join(separator)
@@ -210,6 +217,10 @@ impl fmt::Display for Outage {
         }
         if *has_leader {
             return write!(out, "this broker's replica of {names} is offline: {cause}. {}", cause.remedy());
+        }
+        if *may_elect_unasked {
+            let remedy = cause.remedy();
+            return write!(out, "no leader for {names}: {cause}. {remedy} {SEE_WAIT}");
         }
         let options_end = if partitions.iter().any(|(topic, _)| topic.starts_with('-')) { "-- " } else { "" };
         let remedy = cause.remedy().with_last_resort(&format!("{options_end}{}", joined(":", " ")));

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use crate::elections::Election;
 use crate::remedies::Outage;
 use crate::rpc::Service;
 
@@ -41,6 +42,9 @@ pub struct Report {
     /// The log end offsets of at most [`MAX_PARTITIONS`] partitions without a leader.
     #[serde(default)]
     pub log_ends: Vec<((String, i32), i64)>,
+    /// Why partitions have no leader. Only the active controller knows that.
+    #[serde(default)]
+    pub elections: Vec<((String, i32), Election)>,
     /// Those in the key stores of all listeners.
     #[serde(default)]
     pub certificates: Vec<Certificate>,

@@ -8,6 +8,8 @@
 //! The folder `aliases` holds three deprecated packages that re-export modules of this crate. No crate uses them.
 
 pub mod balancer;
+#[cfg(feature = "tools")]
+pub mod elections;
 pub mod failures;
 #[cfg(feature = "tools")]
 pub mod groups;

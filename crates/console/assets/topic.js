@@ -39,11 +39,13 @@ function partitionsTab(view) {
       "#Local size": size,
       "#Remote size": (partition) => bytes(partition.remote_size),
     };
+    const logs = partitions.some((partition) => partition.verdicts) ? { Logs: ({ verdicts }) => verdicts?.map(logVerdict) } : {};
     const rows = pagedTable(view, list.refresh, partitions, {
       Partition: ({ index }) => h("a", { href: href("topic", { name, partition: String(index) }) }, index),
       Leader: ({ leader }) => (leader < 0 ? badge("Offline", "bad") : brokerChip(leader)),
       Replicas: ({ replicas, isr }) => h("span.row", replicas.map((id) => brokerChip(id, isr.includes(id))),
         isr.length < replicas.length && badge(`${isr.length} of ${replicas.length} in sync`, "warn")),
+      ...logs,
       "#Leader epoch": (partition) => partition.epoch,
       "#Start offset": (partition) => count(partition.start),
       "#High watermark": (partition) => count(partition.end),
@@ -52,6 +54,11 @@ function partitionsTab(view) {
     return [warnings.map((warning) => notice(warning)), h("div.card", rows)];
   });
   return [list, h("div", add)];
+}
+
+function logVerdict({ broker, verdict, end, epoch }) {
+  const position = [end !== null && `ends at ${count(end)}`, epoch !== null && `epoch ${epoch}`].filter(Boolean).join(", ");
+  return h("div.row", brokerChip(broker), badge(verdict.replaceAll("-", " "), verdict === "complete" ? "good" : "warn"), position);
 }
 
 function consumersTab(view) {

@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use vltava_host::schedule::{JobStatus, Scheduler};
 use vltava_host::task::{self, critical};
-use vltava_metadata::controller::{Controller, ControllerError, ControllerRequest, ControllerResponse};
+use vltava_metadata::controller::{Controller, ControllerError, ControllerRequest, ControllerResponse, ElectionWait};
 use vltava_metadata::features::UpdateFeatures;
 use vltava_metadata::{ClusterImage, Endpoint, codec};
 use vltava_peer::controller::ControllerReply;
@@ -302,6 +302,12 @@ impl Handle {
     #[must_use]
     pub fn balancer_status(&self) -> Option<vltava_metadata::balancer::Status> {
         self.inner.identity.balancer_status.lock().clone()
+    }
+
+    /// Why partitions had no leader up to a second ago. Empty unless this node is the active controller.
+    #[must_use]
+    pub fn election_waits(&self) -> Arc<[ElectionWait]> {
+        Arc::clone(&self.inner.identity.election_waits.lock())
     }
 
     /// The leader, if this node refuses it because their metadata logs contradict each other. The node then has no controller.

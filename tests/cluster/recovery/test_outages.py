@@ -72,6 +72,46 @@ def test_two_of_three_nodes_return_from_a_crash(make_cluster):
     assert_serves(cluster, written)
 
 
+@pytest.mark.long
+def test_only_a_wait_without_a_time_limit_offers_an_unclean_election(make_cluster):
+    def described(reason, verdict):
+        def found():
+            (row,) = json.loads(run_vltava("topics", "describe", TOPIC, "-b", survivor.address, "-o", "json").stdout)
+            return row["election"] if row["election"] and row["election"]["reason"] == reason else None
+
+        election = wait_for(f"the reason {reason}", found)
+        assert {it["broker"]: (it["verdict"], it["log_end_offset"]) for it in election["replicas"]} == {
+            1: (verdict, 5), 2: ("not-reported", None)}
+        return run_vltava("topics", "describe", TOPIC, "-b", survivor.address).stdout, advice(cluster, "start-brokers")
+
+    cluster = make_cluster(brokers=2, separate_controller=True, min_insync_replicas="2")
+    written, (survivor, _) = filled(cluster), cluster.brokers
+    kill_together(cluster.nodes)
+    cluster.controllers[0].start()
+    survivor.start()
+    cluster.wait_ready()
+    text, finding = described("absent-replicas", "complete")
+    assert all(re.search(r"a running replica is elected in \d+ s", said) for said in (text, finding["problem"]))
+    assert "unclean" not in text + finding["fix"] + survivor.get("/readyz")[1]
+
+    cluster.start().wait_in_sync(TOPIC)
+    run_vltava("configs", "set", "topic", TOPIC, "vltava.durability=page-cache", "-b", cluster.bootstrap)
+    kill_together(cluster.nodes)
+    cluster.start().wait_in_sync(TOPIC)
+    kill_together(cluster.nodes)
+    cluster.controllers[0].start()
+    survivor.start()
+    cluster.wait_ready()
+    text, finding = described("no-complete-log", "possibly-incomplete")
+    assert all("without a time limit" in said for said in (text, finding["problem"]))
+    command = re.search(r"`vltava (elect unclean) TOPIC:PARTITION`", finding["fix"])
+    assert command, finding
+    run_vltava(*command[1].split(), f"{TOPIC}:0", "-b", survivor.address)
+    wait_for("the controller's log line", lambda: re.search(
+        r"unclean leader election.*orders-0", cluster.controllers[0].log_text()))
+    assert_serves(cluster.start(), written)
+
+
 def test_a_log_that_returns_counts_again(make_cluster):
     cluster = make_cluster(brokers=1, separate_controller=True)
     written, (broker,) = filled(cluster), cluster.brokers

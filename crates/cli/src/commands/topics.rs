@@ -1,15 +1,17 @@
 //! `vltava topics`.
 
+mod elections;
 mod sizes;
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
+use vltava_admin::elections::Elections;
 use vltava_admin::{schemas, topics};
 use vltava_client::AdminError;
 use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
 use vltava_types::ErrorCode;
 
-use super::report::Report;
+use super::report::{Format, Report};
 use super::{Common, Outcome, pair, registry};
 use crate::console::Console;
 use crate::failures::{Failures, cannot};
@@ -29,7 +31,7 @@ pub enum Command {
         #[arg(long)]
         sizes: bool,
     },
-    /// Show the partitions of topics, or of all.
+    /// Show the partitions of topics, or of all, and why any of them has no leader.
     Describe {
         #[command(flatten)]
         common: Common,
@@ -95,7 +97,14 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
             let mut admin = common.admin(console).await?;
             let found = find_topics(&mut admin, &topics, &mut failures).await?;
             let sizes = if sizes { Some(Sizes::look_up(&admin, &found, console).await?) } else { None };
-            common.show_partial(&describe(&found, sizes.as_ref()), failures, console)
+            let elections = elections::look_up(&admin, &found, console).await?;
+            if common.output == Format::Table && !elections.is_empty() {
+                common.show(&describe(&found, sizes.as_ref(), None), console)?;
+                console.text(elections::sections(&elections, console.colours))?;
+                return failures.finish();
+            }
+            let field = (common.output != Format::Table).then_some(&elections);
+            common.show_partial(&describe(&found, sizes.as_ref(), field), failures, console)
         }
         Command::Create(arguments) => create(arguments, console).await,
         Command::Grow { common, topic, partitions } => {
@@ -164,7 +173,8 @@ fn list(topics: &[MetadataResponseTopic], sizes: Option<&Sizes>) -> Report {
     report
 }
 
-fn describe(topics: &[MetadataResponseTopic], sizes: Option<&Sizes>) -> Report {
+/// `elections` adds a nested field, which a table cannot show.
+fn describe(topics: &[MetadataResponseTopic], sizes: Option<&Sizes>, elections: Option<&Elections>) -> Report {
     let is_bad = |name: &str, value: &Value| match name {
         "leader" => value.is_null(),
         "out_of_sync" => value.as_array().is_some_and(|replicas| !replicas.is_empty()),
@@ -172,6 +182,7 @@ fn describe(topics: &[MetadataResponseTopic], sizes: Option<&Sizes>) -> Report {
     };
     let mut columns = vec!["topic", "partition", "leader", "leader_epoch", "replicas", "isr", "out_of_sync"];
     columns.extend(sizes.iter().flat_map(|_| Sizes::COLUMNS));
+    columns.extend(elections.map(|_| "election"));
     let mut report = Report::new(&columns).with_alarm(is_bad);
     for topic in topics {
         let mut partitions: Vec<_> = topic.partitions.iter().collect();
@@ -189,6 +200,7 @@ fn describe(topics: &[MetadataResponseTopic], sizes: Option<&Sizes>) -> Report {
                 json!(missing),
             ];
             row.extend(sizes.iter().flat_map(|sizes| sizes.cells(topic_name(topic), &[partition.partition_index])));
+            row.extend(elections.map(|all| json!(all.get(&(topic_name(topic).to_owned(), partition.partition_index)))));
             report.push(row);
         }
     }
@@ -236,6 +248,6 @@ mod tests {
             t              0       1             7  1,2       1,2  -
             t              1       -             7  1,2       -    1,2
         "#]]
-        .assert_eq(&describe(&[topic()], None).show(Format::Table, false));
+        .assert_eq(&describe(&[topic()], None, None).show(Format::Table, false));
     }
 }

@@ -6,13 +6,15 @@ use axum::Json;
 use axum::extract::Query;
 use serde::Deserialize;
 use serde_json::json;
+use vltava_acl::Operation;
+use vltava_admin::elections::{self, Elections};
 use vltava_admin::topics;
 use vltava_client::admin::{EARLIEST, LATEST};
 
 use super::overview::sizes;
 use super::{Long, Named, Paging, Reply, done, tiering, total};
 use crate::Error;
-use crate::cluster::{ByPartition, Cluster, Layout, lookup};
+use crate::cluster::{ByPartition, Cluster, Layout, lookup, may, may_describe};
 use crate::sessions::User;
 
 #[derive(Deserialize)]
@@ -69,7 +71,11 @@ pub async fn list(User { cluster, .. }: User, Query(paging): Query<Paging>) -> R
 
 pub async fn describe(User { cluster, .. }: User, Query(Named { name }): Query<Named>) -> Reply {
     let layout = cluster.layout_of(&name).await?;
-    let (logs, statuses) = tokio::join!(logs(&cluster, &layout), tiering::statuses(&cluster, &layout));
+    let (logs, statuses, elections) = tokio::join!(
+        logs(&cluster, &layout),
+        tiering::statuses(&cluster, &layout),
+        Box::pin(pending_elections(&cluster, &layout))
+    );
     let tiers: BTreeMap<_, _> =
         statuses.iter().flat_map(|status| &status.partitions).map(|it| (it.partition, it)).collect();
     let problems = statuses.iter().filter_map(|status| {
@@ -82,6 +88,16 @@ pub async fn describe(User { cluster, .. }: User, Query(Named { name }): Query<N
     let partitions = layout.topics[&name].partitions.iter().map(|partition| {
         let value = |values| lookup(values, &name, partition.partition_index).map(Long);
         let tier = tiers.get(&partition.partition_index);
+        let verdicts = elections.get(&(name.clone(), partition.partition_index)).map(|election| {
+            Vec::from_iter(election.replicas.iter().map(|replica| {
+                json!({
+                    "broker": replica.broker,
+                    "verdict": replica.verdict,
+                    "end": replica.log_end_offset.map(Long),
+                    "epoch": replica.last_epoch,
+                })
+            }))
+        });
         json!({
             "index": partition.partition_index,
             "leader": partition.leader_id,
@@ -93,9 +109,11 @@ pub async fn describe(User { cluster, .. }: User, Query(Named { name }): Query<N
             "size": value(&logs.sizes),
             "local_start": tier.map(|tier| Long(tier.local_log_start_offset)),
             "remote_size": tier.map(|tier| Long(tier.remote_bytes as i64)),
+            "verdicts": verdicts,
         })
     });
-    Ok(Json(json!({ "partitions": partitions.collect::<Vec<_>>(), "warnings": problems.collect::<Vec<_>>() })))
+    let warnings = Vec::from_iter(elections::summary(&elections).into_iter().chain(problems));
+    Ok(Json(json!({ "partitions": partitions.collect::<Vec<_>>(), "warnings": warnings })))
 }
 
 pub async fn create(User { cluster, .. }: User, Json(new): Json<NewTopic>) -> Reply {
@@ -118,6 +136,17 @@ pub async fn delete(User { cluster, .. }: User, Json(deletion): Json<Deletion>) 
     }
     cluster.admin().await?.delete_topics(&[deletion.name]).await?;
     done()
+}
+
+/// Empty without an answer. The controller is not asked for a user without the permissions, so that polling logs no denials.
+async fn pending_elections(cluster: &Cluster, layout: &Layout) -> Elections {
+    let leaderless = elections::leaderless(layout.topics.values());
+    let is_allowed = |described| may_describe(&described) && may(&described, Operation::DescribeConfigs);
+    if leaderless.is_empty() || !cluster.describe().await.is_ok_and(is_allowed) {
+        return Elections::new();
+    }
+    let Ok(admin) = cluster.admin().await else { return Elections::new() };
+    elections::look_up(admin, &leaderless).await.unwrap_or_default()
 }
 
 async fn logs(cluster: &Cluster, layout: &Layout) -> Logs {

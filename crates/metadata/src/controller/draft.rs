@@ -141,9 +141,14 @@ impl<'a> Draft<'a> {
 
     /// Whether the broker is fenced or unregistered, and has been silent for [`MAX_ABSENCE_MS`]. It may never return.
     pub(super) fn is_long_absent(&self, broker_id: BrokerId) -> bool {
+        !self.image.is_unfenced(broker_id) && self.long_absent_in_ms(broker_id) == 0
+    }
+
+    /// How much longer the broker must be silent to reach [`MAX_ABSENCE_MS`].
+    pub(super) fn long_absent_in_ms(&self, broker_id: BrokerId) -> u64 {
         let broker = self.image.broker(broker_id);
         let session = broker.and_then(|broker| self.sessions.get(broker_id, broker.broker_epoch));
-        !self.image.is_unfenced(broker_id) && self.sessions.silent_ms(session) >= MAX_ABSENCE_MS
+        u64::try_from(MAX_ABSENCE_MS.saturating_sub(self.sessions.silent_ms(session))).unwrap_or(0)
     }
 
     /// Whether the broker has reported that its log has failed.

@@ -6,6 +6,7 @@ mod log_comparison;
 pub(super) mod log_evidence;
 pub(super) mod partition_update;
 pub(super) mod planned_elections;
+pub(super) mod waits;
 
 use std::collections::BTreeMap;
 

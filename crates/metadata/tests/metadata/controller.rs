@@ -3,6 +3,7 @@
 mod balancer;
 mod brokers;
 mod damage;
+mod election_waits;
 mod full_disks;
 mod handover;
 mod last_known;

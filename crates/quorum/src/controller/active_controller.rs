@@ -58,7 +58,7 @@ const PROBE_TIMEOUT: Duration = FIRST_CALL_TIMEOUT;
 /// How old the view of the quorum's members may be for routine heartbeats.
 const OBSERVATION_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How old the balancer's status in the metrics may be.
+/// How old the published status of the balancer and of pending elections may be.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The quorum counts as absent once its acknowledgement is this overdue. It exceeds two round trips of 300 ms.
@@ -189,6 +189,7 @@ impl ActiveController {
             let resignation = self.lead(term).await;
             self.leadership = Leadership::default();
             *self.identity.balancer_status.lock() = None;
+            *self.identity.election_waits.lock() = Arc::default();
             tracing::info!(target: LOG_TARGET, term, "this node is no longer the active controller");
             if matches!(resignation, Resignation::Stopped) {
                 return;
@@ -311,6 +312,7 @@ impl ActiveController {
         if self.leadership.status_published_at.is_none_or(|at| at.elapsed() >= STATUS_INTERVAL) {
             self.leadership.status_published_at = Some(Instant::now());
             *self.identity.balancer_status.lock() = self.controller.balancer_status(image, now_ms);
+            *self.identity.election_waits.lock() = self.controller.election_waits(image).into();
         }
         self.propose_if_any(term, records).await
     }

@@ -20,6 +20,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
+use vltava_metadata::controller::ElectionWait;
 use vltava_metadata::{ClusterImage, Endpoint, balancer};
 use vltava_peer::CallError;
 use vltava_peer::controller::ControllerCall;
@@ -54,6 +55,8 @@ pub(crate) struct Identity {
     pub commits: Mutex<Commits>,
     /// Set while this node is the active controller.
     pub balancer_status: Mutex<Option<balancer::Status>>,
+    /// Empty unless this node is the active controller.
+    pub election_waits: Mutex<Arc<[ElectionWait]>>,
     pub transfer_failures: Mutex<TransferFailures>,
     pub voter_logs: Mutex<VoterLogs>,
     /// Set before Raft stops, because it logs an error for each later message.
@@ -86,6 +89,7 @@ impl Identity {
             refused_leader: Mutex::new(None),
             commits: Mutex::default(),
             balancer_status: Mutex::default(),
+            election_waits: Mutex::default(),
             transfer_failures: Mutex::default(),
             voter_logs: Mutex::new(VoterLogs::new(state.committed)),
             is_stopping: AtomicBool::new(false),

@@ -49,6 +49,7 @@ impl Reporter {
             problems.push(Problem::warning("has no contact with a majority of the voters", fix));
         }
         problems.extend(errors(view, &image));
+        let waits = view.quorum.election_waits();
         Report {
             node_id: view.node_id.value(),
             incarnation_id: self.incarnation_id.to_string(),
@@ -60,6 +61,7 @@ impl Reporter {
             ignored_configs: ignored_configs(view, &image),
             outages: replicas.map(|replicas| outages(&image, view.node_id, replicas)).unwrap_or_default(),
             log_ends: replicas.map(|replicas| log_ends(&image, view.node_id, replicas)).unwrap_or_default(),
+            elections: waits.iter().filter_map(|wait| Some((named(&image, wait.partition)?, wait.into()))).collect(),
         }
     }
 }
@@ -126,6 +128,11 @@ fn log_ends(image: &ClusterImage, node_id: BrokerId, replicas: &ReplicaManager) 
         ((topic.clone(), partition.value()), replica.log_end_offset().value())
     });
     ends.collect()
+}
+
+/// `None` once the topic is deleted.
+fn named(image: &ClusterImage, id: TopicPartition) -> Option<(String, i32)> {
+    Some((image.topic_name(id.topic_id)?.to_owned(), id.partition.value()))
 }
 
 fn ignored_configs(view: &NodeView, image: &ClusterImage) -> Vec<IgnoredConfig> {

@@ -25,19 +25,23 @@ pub(super) fn outages(
     node_id: BrokerId,
     offline: &BTreeMap<TopicPartition, OfflineCause>,
 ) -> Vec<Outage> {
-    let mut stuck: BTreeMap<(bool, Cause), Vec<(String, i32)>> = BTreeMap::new();
+    let mut stuck: BTreeMap<(bool, Cause, bool), Vec<(String, i32)>> = BTreeMap::new();
     for (id, partition) in image.partitions_hosted_by(node_id) {
         let own = offline.get(&id).map(|cause| local_cause(*cause, node_id.value()));
         let cause =
             if partition.leader.is_some() { own } else { Some(why_leaderless(image, id, partition, node_id, own)) };
         if let Some(cause) = cause {
             let topic = image.topic_name(id.topic_id).unwrap_or_default().to_owned();
-            stuck.entry((partition.leader.is_some(), cause)).or_default().push((topic, id.partition.value()));
+            let may_elect_unasked = partition.leader.is_none() && may_elect_unasked(image, partition, node_id, &cause);
+            stuck
+                .entry((partition.leader.is_some(), cause, may_elect_unasked))
+                .or_default()
+                .push((topic, id.partition.value()));
         }
     }
-    let outages = stuck.into_iter().map(|((has_leader, cause), mut partitions)| {
+    let outages = stuck.into_iter().map(|((has_leader, cause, may_elect_unasked), mut partitions)| {
         partitions.sort_unstable();
-        Outage { cause, has_leader, partitions }
+        Outage { cause, has_leader, may_elect_unasked, partitions }
     });
     outages.collect()
 }
@@ -86,6 +90,18 @@ fn why_leaderless(
         _ if has_lost_its_copies(partition) => Cause::MissingLogs { brokers: replicas(&|_| true) },
         _ => Cause::Unknown,
     }
+}
+
+/// Whether a candidate runs with its log, so that the wait for the brokers that are down may have a time limit.
+fn may_elect_unasked(image: &ClusterImage, partition: &PartitionImage, node_id: BrokerId, cause: &Cause) -> bool {
+    let missing = match cause {
+        Cause::BrokersDown { .. } => &BTreeSet::new(),
+        Cause::MissingAndDown { missing, .. } => missing,
+        _ => return false,
+    };
+    let has_log =
+        |replica: BrokerId| (replica == node_id || image.is_live(replica)) && !missing.contains(&replica.value());
+    partition.replicas.iter().any(|replica| partition.is_leader_candidate(*replica) && has_log(*replica))
 }
 
 fn local_cause(cause: OfflineCause, broker: i32) -> Cause {

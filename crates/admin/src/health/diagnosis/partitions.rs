@@ -7,6 +7,7 @@ use vltava_client::admin::Partition;
 use super::balancer::repair_outlook;
 use super::nodes::has_disk_problem;
 use super::reports::nodes;
+use crate::elections::Wait;
 use crate::failures::brokers;
 use crate::health::facts::{Check, Facts, PartitionState, Transaction};
 use crate::health::finding::{Finding, Severity};
@@ -35,19 +36,39 @@ struct Group {
     lone_leader: Option<i32>,
 }
 
+/// Partitions without a leader share a finding if all of this is equal.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Offline {
+    cause: Cause,
+    /// `None` if the controller has not reported it.
+    wait: Option<Wait>,
+    /// Whether the wait is known not to end by itself. Only then is an unclean election the last resort.
+    is_unlimited: bool,
+}
+
 /// The partitions without a leader, by cause.
 pub fn outages(facts: &Facts) -> Vec<Finding> {
     let mut reported: BTreeMap<&Partition, &Cause> = BTreeMap::new();
-    for outage in nodes(facts).into_values().flat_map(|node| &node.report.outages) {
-        for partition in &outage.partitions {
-            reported.entry(partition).and_modify(|known| *known = (*known).min(&outage.cause)).or_insert(&outage.cause);
+    let (mut waits, mut electable) = (BTreeMap::new(), BTreeSet::new());
+    for node in nodes(facts).into_values() {
+        waits.extend(node.report.elections.iter().map(|(partition, election)| (partition, election.wait)));
+        for outage in &node.report.outages {
+            electable.extend(outage.partitions.iter().filter(|_| outage.may_elect_unasked));
+            for partition in &outage.partitions {
+                reported
+                    .entry(partition)
+                    .and_modify(|known| *known = (*known).min(&outage.cause))
+                    .or_insert(&outage.cause);
+            }
         }
     }
-    let mut groups: BTreeMap<Cause, Vec<&Partition>> = BTreeMap::new();
+    let mut groups: BTreeMap<Offline, Vec<&Partition>> = BTreeMap::new();
     for (partition, state) in facts.partitions.iter().filter(|(_, state)| state.leader.is_none()) {
-        groups.entry(cause(state, reported.get(partition).copied(), facts)).or_default().push(partition);
+        let (cause, wait) = (cause(state, reported.get(partition).copied(), facts), waits.get(partition).copied());
+        let is_unlimited = wait.map_or_else(|| !electable.contains(partition), Wait::is_unlimited);
+        groups.entry(Offline { cause, wait, is_unlimited }).or_default().push(partition);
     }
-    groups.iter().map(|(cause, partitions)| outage(cause, partitions)).collect()
+    groups.iter().map(|(offline, partitions)| outage(offline, partitions)).collect()
 }
 
 fn cause(state: &PartitionState, reported: Option<&Cause>, facts: &Facts) -> Cause {
@@ -67,9 +88,17 @@ fn cause(state: &PartitionState, reported: Option<&Cause>, facts: &Facts) -> Cau
     }
 }
 
-fn outage(cause: &Cause, partitions: &[&Partition]) -> Finding {
-    let problem = format!("offline, without a leader: {}; {cause}", names(partitions.iter().copied()));
+fn outage(Offline { cause, wait, is_unlimited }: &Offline, partitions: &[&Partition]) -> Finding {
+    let outlook = wait.map(|wait| format!("; {wait}")).unwrap_or_default();
+    let problem = format!("offline, without a leader: {}; {cause}{outlook}", names(partitions.iter().copied()));
     let remedy = cause.remedy();
+    if !is_unlimited {
+        let fix = match wait {
+            Some(Wait::AbsentReplicas { .. }) => format!("{remedy} Or wait for the election."),
+            _ => format!("{remedy} If the partitions have no leader in a minute, run the doctor again."),
+        };
+        return Finding::critical(Check::Partitions, problem, fix).with_remedy(remedy);
+    }
     let mut finding = Finding::critical(Check::Partitions, problem, remedy.with_last_resort("TOPIC:PARTITION"));
     if matches!(remedy, Remedy::RestoreLogs(_)) {
         let operands = partitions.iter().take(MAX_OPERANDS).map(|(topic, index)| format!("{topic}:{index}"));

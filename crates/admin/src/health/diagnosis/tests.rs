@@ -152,7 +152,12 @@ fn an_unclean_election_is_advised_only_when_no_replica_can_return() {
     let with_causes = |causes: &[remedies::Cause]| {
         let mut found = findings(|facts| {
             partition(facts).leader = None;
-            let outage = |cause| Outage { cause, has_leader: false, partitions: vec![("t".to_owned(), 0)] };
+            let outage = |cause| Outage {
+                cause,
+                has_leader: false,
+                may_elect_unasked: false,
+                partitions: vec![("t".to_owned(), 0)],
+            };
             let report = Report { outages: causes.iter().cloned().map(outage).collect(), ..Report::default() };
             facts.controllers.push(NodeReport { report, clock_ahead_ms: 0 });
         });
@@ -178,6 +183,38 @@ fn an_unclean_election_is_advised_only_when_no_replica_can_return() {
         warning brokers: broker 3 is fenced: it is stopped, starting, or isolated from the quorum
     "#]],
     );
+}
+
+#[test]
+fn an_unclean_election_is_offered_only_for_a_wait_without_a_time_limit() {
+    let finding = |election: Option<&str>| {
+        let mut found = findings(|facts| {
+            partition(facts).leader = None;
+            broker(facts, 3).is_fenced = true;
+            let (id, cause) = (("t".to_owned(), 0), remedies::Cause::BrokersDown { brokers: [3].into() });
+            let outage = Outage { cause, has_leader: false, may_elect_unasked: true, partitions: vec![id.clone()] };
+            assert!(!outage.to_string().contains("unclean"), "{outage}");
+            let election = election.map(|fields| serde_json::from_str(&format!(r#"{{{fields}, "replicas": []}}"#)));
+            let elections = Vec::from_iter(election.map(|election| (id, election.unwrap())));
+            let report = Report { outages: vec![outage], elections, ..Report::default() };
+            facts.controllers.push(NodeReport { report, clock_ahead_ms: 0 });
+        });
+        let Finding { problem, fix, .. } = found.remove(0);
+        format!("{} {}\n", fix.contains("elect unclean"), problem.rsplit("; ").next().unwrap())
+    };
+    let elections = [
+        Some(r#""reason": "absent-replicas", "remaining_ms": 41200"#),
+        Some(r#""reason": "no-complete-log""#),
+        Some(r#""reason": "of-a-newer-release", "more": 1"#),
+        None,
+    ];
+    expect![[r#"
+        false a running replica is elected in 42 s, or once the absent ones return
+        true the election waits without a time limit, because no running replica is known to have a complete log
+        false the election waits for a reason that this release does not know
+        false the controller waits for the replica on broker 3
+    "#]]
+    .assert_eq(&elections.map(finding).concat());
 }
 
 #[test]

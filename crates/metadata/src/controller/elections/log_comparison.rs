@@ -12,6 +12,7 @@ use std::cmp::Ordering;
 use vltava_types::{BrokerId, LeaderEpoch, Offset, TopicPartition, mutation};
 
 use super::log_evidence::{BLANK_LOG, ReportedLog};
+use super::waits::{LogVerdict, WaitReason};
 use crate::controller::draft::Draft;
 use crate::elections::ElectionState;
 use crate::image::PartitionImage;
@@ -54,12 +55,32 @@ impl<'a> Comparison<'a> {
         partition: &PartitionImage,
         state: &ElectionState,
     ) -> Self {
+        Self::with_absences(draft, id, partition, state, &|replica| draft.is_long_absent(replica))
+    }
+
+    /// The comparison as it will be if none of the absent replicas returns.
+    pub(super) fn after_long_absence(
+        draft: &'a Draft<'_>,
+        id: TopicPartition,
+        partition: &PartitionImage,
+        state: &ElectionState,
+    ) -> Self {
+        Self::with_absences(draft, id, partition, state, &|_| true)
+    }
+
+    fn with_absences(
+        draft: &'a Draft<'_>,
+        id: TopicPartition,
+        partition: &PartitionImage,
+        state: &ElectionState,
+        is_long_absent: &dyn Fn(BrokerId) -> bool,
+    ) -> Self {
         let presence = |replica: BrokerId| {
             if draft.may_lead(replica, id) {
                 draft.reported_log(replica, id, partition.leader_epoch).map_or(Presence::Available, Presence::Reported)
             } else if draft.is_offline(replica, id) {
                 Presence::Gone
-            } else if draft.is_long_absent(replica) {
+            } else if is_long_absent(replica) {
                 draft.image.broker(replica).map_or(Presence::Gone, |_| Presence::LongAbsent)
             } else {
                 Presence::Absent
@@ -174,6 +195,38 @@ impl<'a> Comparison<'a> {
             return Some(first.id);
         }
         if self.can_decide() { self.best() } else { None }
+    }
+
+    /// Why there is no winner. `None` if there is one.
+    pub(super) fn wait_reason(&self) -> Option<WaitReason> {
+        let reason = match (self.members().count(), self.reported_members().count()) {
+            _ if self.winner().is_some() => return None,
+            _ if self.is_metadata_stale() => WaitReason::StaleMetadata,
+            _ if self.replicas.len() > 1 && self.has(Presence::Available) => WaitReason::Reports,
+            (0, _) => WaitReason::LostLogs,
+            (_, 0) => WaitReason::NoCandidate,
+            (1, 1) => WaitReason::DamagedLog,
+            _ => WaitReason::NoCompleteLog,
+        };
+        Some(reason)
+    }
+
+    /// The replicas that have not been absent for long.
+    pub(super) fn absent(&self) -> impl Iterator<Item = BrokerId> {
+        self.replicas.iter().filter(|replica| replica.presence == Presence::Absent).map(|replica| replica.id)
+    }
+
+    /// Whether a replica is a member, and how its report counts.
+    pub(super) fn verdict(&self, id: BrokerId) -> (bool, LogVerdict) {
+        let replica = self.replicas.iter().find(|replica| replica.id == id).expect("it is a replica of the partition");
+        let verdict = match replica.log() {
+            None => LogVerdict::NotReported,
+            Some(_) if !replica.is_member && !replica.is_damaged => LogVerdict::OutOfSync,
+            Some(log) if self.is_damaged((replica, log)) => LogVerdict::Damaged,
+            Some(log) if self.is_complete((replica, log)) => LogVerdict::Complete,
+            Some(_) => LogVerdict::PossiblyIncomplete,
+        };
+        (replica.is_member, verdict)
     }
 
     /// The best available replica, for an unclean election. While reports are missing, a member is the most likely to
