@@ -48,8 +48,8 @@ pub use crate::configs::operation::ConfigOperation;
 pub use crate::error::ControllerError;
 pub use configs::{check_config, check_record_limit_enabled, check_topic_operations, is_broker_config_settable};
 pub use elections::log_evidence::{LogEvidence, LogHistory};
-pub use elections::unclean_elections;
 pub use elections::waits::{ElectionWait, LogVerdict, ReplicaVerdict, WaitReason};
+pub use elections::{unclean_elections, unclean_leaders};
 pub use full_disks::{FullReplica, FullReplicas};
 pub use requests::{
     AlterConfigs, AlterPartition, AlterPartitions, AlteredPartition, AlteredPartitions, ControllerRequest,

@@ -102,16 +102,23 @@ impl Controller {
 /// Counts the records that elect a leader which may lack committed records. `image` is the image before `records`.
 #[must_use]
 pub fn unclean_elections(image: &ClusterImage, records: &[MetadataRecord]) -> usize {
-    let is_unclean = |record: &&MetadataRecord| {
-        let MetadataRecord::PartitionChange(change) = record else { return false };
+    unclean_leaders(image, records).len()
+}
+
+/// The partitions that [`unclean_elections`] counts, each with its new leader.
+#[must_use]
+pub fn unclean_leaders(image: &ClusterImage, records: &[MetadataRecord]) -> Vec<(TopicPartition, BrokerId)> {
+    let unclean_leader = |record: &MetadataRecord| {
+        let MetadataRecord::PartitionChange(change) = record else { return None };
+        let before = image.partition(change.topic_id, change.partition);
+        let leader = change.leader.unwrap_or_else(|| before?.leader)?;
         // The flag does not change if the leader of an earlier unclean election failed before it had recovered.
-        change.leader_recovering.unwrap_or_else(|| {
-            let Some(Some(leader)) = change.leader else { return false };
-            let before = image.partition(change.topic_id, change.partition);
+        let is_unclean = change.leader_recovering.unwrap_or_else(|| {
             before.is_some_and(|before| before.leader_recovering && !before.is_leader_candidate(leader))
-        })
+        });
+        is_unclean.then_some((TopicPartition { topic_id: change.topic_id, partition: change.partition }, leader))
     };
-    records.iter().filter(is_unclean).count()
+    records.iter().filter_map(unclean_leader).collect()
 }
 
 fn elect(draft: &mut Draft<'_>, election_type: ElectionType, partition: TopicPartition) -> Result<(), ControllerError> {

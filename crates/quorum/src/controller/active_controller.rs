@@ -24,7 +24,7 @@ use vltava_host::{random, task};
 use vltava_metadata::balancer::{BalancerRequest, Plan};
 use vltava_metadata::controller::mirrors::MirrorChange;
 use vltava_metadata::controller::remote::RemoteChange;
-use vltava_metadata::controller::{Controller, ControllerRequest, ControllerResponse, unclean_elections};
+use vltava_metadata::controller::{Controller, ControllerRequest, ControllerResponse, unclean_leaders};
 use vltava_metadata::{ClusterImage, ElectionState, MetadataRecord, codec};
 use vltava_peer::client::FIRST_CALL_TIMEOUT;
 use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, TopicId};
@@ -521,7 +521,7 @@ impl ActiveController {
     /// Commits and applies records, and returns an image that contains them. After an error they may still commit.
     async fn propose(&mut self, term: u64, mut records: Vec<MetadataRecord>) -> Result<Arc<ClusterImage>, Resignation> {
         let (image, count) = (self.images.borrow().clone(), records.len());
-        let (proposed_at, unclean) = (Instant::now(), unclean_elections(&image, &records));
+        let (proposed_at, unclean) = (Instant::now(), unclean_leaders(&image, &records));
         // The image is not current until the term's NoOp is applied.
         if self.leadership.is_established && ElectionState::has_outages(&image) {
             let (controller, offset) = (self.identity.incarnation_id, image.offset);
@@ -538,7 +538,16 @@ impl ActiveController {
                 sleep(REFUSED_BACKOFF).await;
             }
         }
-        self.identity.commits.lock().record(count, unclean, proposed_at, Instant::now());
+        self.identity.commits.lock().record(count, unclean.len(), proposed_at, Instant::now());
+        for (id, leader) in unclean {
+            let partition = format!("{}-{}", image.topic_name(id.topic_id).unwrap_or_default(), id.partition);
+            tracing::warn!(
+                target: LOG_TARGET,
+                %partition,
+                %leader,
+                "unclean leader election: the new leader may lack committed records"
+            );
+        }
         Ok(self.images.borrow().clone())
     }
 
