@@ -217,7 +217,7 @@ impl Controller {
                 .alter_partition_reassignments(image, partitions, *allow_replication_factor_change)
                 .map(Response::AlterPartitionReassignments),
             Request::AllocateProducerIds { broker_id, broker_epoch } => {
-                producer_ids::allocate_producer_ids(image, *broker_id, *broker_epoch, self.sessions.fork_margin)
+                producer_ids::allocate_producer_ids(image, *broker_id, *broker_epoch, self.sessions.skip_count)
                     .map(Response::AllocateProducerIds)
             }
             Request::UnregisterBroker { broker_id } => {

@@ -110,18 +110,18 @@ impl ElectionState {
         is_complete: bool,
     ) {
         self.unreported_fork.get_or_insert(self.unverified_epoch);
-        // A winner from an abandoned history cannot tell where it left the current one.
-        let may_be_abandoned = self.fork_points.iter().any(|(id, known)| Some(*id) == winner && known.is_some());
+        // A winner from a replaced history cannot tell where it left the current one.
+        let may_have_diverged = self.fork_points.iter().any(|(id, known)| Some(*id) == winner && known.is_some());
         for replica in absent {
             if self.fork_point(replica).is_none() {
                 self.fork_points.push((replica, None));
                 self.redundant.push(replica);
             }
         }
-        if may_be_abandoned || !is_complete {
+        if may_have_diverged || !is_complete {
             self.redundant.clear();
         }
-        if may_be_abandoned {
+        if may_have_diverged {
             self.lower_fork_points(LOG_START);
         }
     }

@@ -140,13 +140,13 @@ impl Recovery {
 
 /// Whether a broker took part in a recovery that `image` does not know of. The broker's last epoch was `last`, and the
 /// image has `registered` for it.
-pub(crate) fn is_forgotten(image: &ClusterImage, registered: BrokerEpoch, last: BrokerEpoch) -> bool {
+pub(crate) fn lacks_recovery(image: &ClusterImage, registered: BrokerEpoch, last: BrokerEpoch) -> bool {
     let [registered, last, current] = [registered, last, image.last_broker_epoch].map(|epoch| epoch.0 / ID_MARGIN);
     registered < current && current <= last && raise_epoch(0, last + 1).is_ok()
 }
 
-/// Skips the leader epochs of the forgotten recoveries up to broker epoch `last`.
-pub(crate) fn skip_forgotten(image: &ClusterImage, last: BrokerEpoch) -> Vec<MetadataRecord> {
+/// Skips the leader epochs of the recoveries that `image` lacks, up to broker epoch `last`.
+pub(crate) fn skip_unrecorded_recoveries(image: &ClusterImage, last: BrokerEpoch) -> Vec<MetadataRecord> {
     let [last, current] = [last, image.last_broker_epoch].map(|epoch| epoch.0 / ID_MARGIN);
     let mut records = vec![MetadataRecord::BrokerEpochs { last: BrokerEpoch((last + 1) * ID_MARGIN) }];
     for (id, partition) in image.partitions() {

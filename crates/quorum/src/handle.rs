@@ -32,7 +32,7 @@ use crate::membership::identity::Identity;
 use crate::membership::standalone::{self, SeparateCluster};
 use crate::membership::status::{self, QuorumStatus};
 use crate::membership::voters::{self, Voters};
-use crate::membership::{self, HANDOVER_DEADLINE, MAX_QUEUED_JOINS, formation, successor, witness};
+use crate::membership::{self, HANDOVER_DEADLINE, MAX_QUEUED_JOINS, formation, successor, voter_logs};
 use crate::raft::admission::Admission;
 use crate::raft::election_delay::ElectionDelay;
 use crate::raft::network::Network;
@@ -375,7 +375,7 @@ impl Handle {
     pub async fn shutdown(&self) {
         self.hand_over().await;
         let stopping = async {
-            witness::update(&self.inner.identity).await;
+            voter_logs::update(&self.inner.identity).await;
             self.inner.identity.is_stopping.store(true, Ordering::Relaxed);
             let stopped = self.inner.raft.shutdown().await;
             // A failure loses no more than a crash does.
@@ -618,7 +618,7 @@ async fn start(
     tasks.spawn(critical("duplicate recovery", duplicates));
     tasks.spawn(critical("connections", peers::keep_connected(identity.clone(), stop_reason_sender)));
     tasks.spawn(critical("membership", membership::run(identity.clone(), raft.clone(), images.clone(), join_queue)));
-    tasks.spawn(critical("witness", witness::run(identity.clone(), images.clone())));
+    tasks.spawn(critical("voter-logs", voter_logs::run(identity.clone(), images.clone())));
     tasks.spawn(critical("session", session::run(identity.clone(), raft.clone(), role_state.clone(), session_queue)));
     tasks.spawn(critical("role state", metrics::publish_role_state(raft.clone(), role_state_sender, leader_sender)));
     tasks.spawn(critical("elections", enable_elections(identity.clone(), raft.clone(), role_state.clone())));

@@ -18,8 +18,8 @@ pub(crate) mod history;
 pub(crate) mod identity;
 pub(crate) mod standalone;
 pub(crate) mod status;
+pub(crate) mod voter_logs;
 pub(crate) mod voters;
-pub(crate) mod witness;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

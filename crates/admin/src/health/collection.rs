@@ -82,7 +82,7 @@ pub async fn collect(connected: Result<&mut Admin, String>, target: &Target) -> 
     let visits = join_all(visits.collect::<Vec<_>>());
     let mirrors = mirrors(admin.fork());
     let tiering = Box::pin(tiering(admin.fork()));
-    let reports = Box::pin(reports::Survey::new(admin.fork(), &facts).run(target));
+    let reports = Box::pin(reports::Collector::new(admin.fork(), &facts).run(target));
     let balancer = Box::pin(balancer(admin.fork(), matches!(facts.quorum, Quorum::Available(_))));
     let cut_off = Box::pin(broker::find_cut_off(&facts));
     let (visits, mirrors, tiering, reports, balancer, cut_off, ()) =

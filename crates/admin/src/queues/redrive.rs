@@ -269,7 +269,7 @@ impl Redrive<'_> {
             }
             let is_duplicate =
                 duplicates.check(&letter, is_of_earlier_topic) && (self.trusts_offsets || !letter.is_kafkas());
-            let is_distrusted = letter.is_unverifiable() && !self.trusts_offsets;
+            let is_unverified = letter.is_unverifiable() && !self.trusts_offsets;
             let verdict = if !wanted.contains(&offset) || !unsent.contains(offset) {
                 continue;
             } else if is_duplicate {
@@ -277,7 +277,7 @@ impl Redrive<'_> {
                 Verdict::Duplicate
             } else if self.unused_skips.remove(&(letter.record.partition, offset)) {
                 Verdict::Skip
-            } else if is_distrusted {
+            } else if is_unverified {
                 let cause = format!(
                     "Apache Kafka wrote it with only an offset, which has another record if the topic was recreated. If \
                      it was not, run `vltava configs set group {} {TRUST_OFFSETS}=true`",

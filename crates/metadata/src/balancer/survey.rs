@@ -27,7 +27,7 @@ pub struct Survey {
     pub(crate) reports: BTreeMap<BrokerId, Arc<LoadReport>>,
     pub(crate) offline: BTreeMap<(BrokerId, TopicPartition), FailedLog>,
     /// The new copies that will not complete, of moves that cannot be cancelled.
-    pub(crate) abandoned: BTreeSet<(BrokerId, TopicPartition)>,
+    pub(crate) failed_copies: BTreeSet<(BrokerId, TopicPartition)>,
 }
 
 /// What to do about a replica whose log is offline.
@@ -322,7 +322,7 @@ impl Survey {
             .or((directories.len() == 1 && !self.offline.contains_key(&(id, partition))).then_some(0));
         let failed =
             self.offline.get(&(id, partition)).filter(|it| self.basis.purpose.repairs && **it != FailedLog::Wait);
-        let is_lost = failed.is_some() || self.abandoned.contains(&(id, partition));
+        let is_lost = failed.is_some() || self.failed_copies.contains(&(id, partition));
         Replica { broker, disk, is_lost, is_rebuildable: failed == Some(&FailedLog::Rebuild) && disk.is_none() }
     }
 

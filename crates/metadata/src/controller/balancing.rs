@@ -69,8 +69,8 @@ pub(super) struct Balancing {
     /// Since when every plan has found that a broker has too much.
     uneven_since_ms: BTreeMap<(BrokerId, Reason), i64>,
     progress: BTreeMap<TopicPartition, Progress>,
-    /// See [`Survey::abandoned`].
-    abandoned: BTreeSet<(BrokerId, TopicPartition)>,
+    /// See [`Survey::failed_copies`].
+    failed_copies: BTreeSet<(BrokerId, TopicPartition)>,
     completed_moves: u64,
 }
 
@@ -229,8 +229,8 @@ impl Controller {
         });
         let reports = basis.conditions.keys().filter_map(|id| Some((*id, self.sessions.load(image, *id)?.clone())));
         let (offline, reports) = (offline.collect(), reports.collect());
-        let abandoned = self.balancing.abandoned.clone();
-        Survey { image: image.clone(), basis, reports, offline, abandoned }
+        let failed_copies = self.balancing.failed_copies.clone();
+        Survey { image: image.clone(), basis, reports, offline, failed_copies }
     }
 }
 

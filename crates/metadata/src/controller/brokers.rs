@@ -47,9 +47,9 @@ impl Controller {
         // If the previous incarnation is still unfenced here, it is known to be dead or its session has expired.
         set_fenced(&mut draft, request.broker_id);
         if existing
-            .is_some_and(|existing| recovery::is_forgotten(image, existing.broker_epoch, request.last_broker_epoch))
+            .is_some_and(|existing| recovery::lacks_recovery(image, existing.broker_epoch, request.last_broker_epoch))
         {
-            for record in recovery::skip_forgotten(&draft.image, request.last_broker_epoch) {
+            for record in recovery::skip_unrecorded_recoveries(&draft.image, request.last_broker_epoch) {
                 draft.push(record);
             }
         }
@@ -93,7 +93,7 @@ impl Controller {
             return Err(error(ErrorCode::InvalidRegistration, "The broker id must not be negative."));
         }
         let Some(existing) = image.broker(request.broker_id) else { return Ok(()) };
-        if recovery::is_forgotten(image, existing.broker_epoch, request.last_broker_epoch)
+        if recovery::lacks_recovery(image, existing.broker_epoch, request.last_broker_epoch)
             && !ElectionState::is_recorded(image)
         {
             let message = "This broker took part in a recovery that the metadata log lacks. Stop all nodes, and run \

@@ -114,12 +114,12 @@ impl<'a> Draft<'a> {
     }
 
     /// How many leader epochs to skip, if an absent replica may have used them in a history that the quorum has lost.
-    pub(super) fn fork_margin(&self, replicas: &[BrokerId], is_new_isr: bool) -> Option<i32> {
+    pub(super) fn epochs_to_skip(&self, replicas: &[BrokerId], is_new_isr: bool) -> Option<i32> {
         let is_absent = |replica: &BrokerId| {
             (is_new_isr && !self.has_reported_offline_logs(*replica))
-                || (self.sessions.may_be_forked && !self.image.is_live(*replica))
+                || (self.sessions.may_be_rolled_back && !self.image.is_live(*replica))
         };
-        Some(self.sessions.fork_margin).filter(|margin| *margin > 0 && replicas.iter().any(is_absent))
+        Some(self.sessions.skip_count).filter(|count| *count > 0 && replicas.iter().any(is_absent))
     }
 
     /// Whether the broker is in controlled shutdown. It may not know yet that its leaderships have moved.

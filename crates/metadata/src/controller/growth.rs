@@ -70,12 +70,12 @@ fn grow(draft: &mut Draft<'_>, topic_id: TopicId, count: usize) {
     for (index, partition) in topic.indexed_partitions() {
         // Replace an adding replica whose broker may never return. A reassignment that also removes replicas is an
         // operator's, and is left alone.
-        let is_abandoned = |replica: &BrokerId| {
+        let is_stranded = |replica: &BrokerId| {
             let is_chosen = partition.removing_replicas.is_empty() && partition.adding_replicas.contains(replica);
             is_chosen && draft.is_long_absent(*replica)
         };
         let current: Vec<BrokerId> =
-            partition.replicas.iter().copied().filter(|replica| !is_abandoned(replica)).collect();
+            partition.replicas.iter().copied().filter(|replica| !is_stranded(replica)).collect();
         current.iter().for_each(|replica| *replicas.entry(*replica).or_default() += 1);
         if let Some(leader) = current.first() {
             *preferred.entry(*leader).or_default() += 1;

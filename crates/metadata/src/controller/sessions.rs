@@ -81,9 +81,9 @@ pub(super) struct Sessions {
     since_ms: i64,
     now_ms: i64,
     /// How many leader epochs or blocks of producer ids to skip. 0 unless a voter is missing.
-    pub(super) fork_margin: i32,
+    pub(super) skip_count: i32,
     /// The quorum was down and has returned without a voter, so even an ISR may be out of date.
-    pub(super) may_be_forked: bool,
+    pub(super) may_be_rolled_back: bool,
 }
 
 impl Sessions {

@@ -16,7 +16,7 @@ use crate::record::MetadataRecord;
 /// A missing voter may hold entries that a rolled-back voter has made this quorum forget. They may have assigned the next
 /// leader epochs and blocks of producer ids, so a multiple of this many is skipped. The multiple depends on the voter,
 /// because the forgotten entries were decided while another one was missing.
-const FORK_MARGIN: i32 = 1000;
+const SKIP_PER_VOTER: i32 = 1000;
 
 /// A request to add or remove one voter.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -131,15 +131,16 @@ impl Controller {
     /// Records that a voter has not been heard from since the quorum was last down. That holds until
     /// [`Controller::observe_quorum`] finds all voters live.
     pub const fn on_voter_unheard(&mut self) {
-        self.sessions.may_be_forked = true;
+        self.sessions.may_be_rolled_back = true;
     }
 
     /// Sets the members on which the next requests are decided.
     pub fn observe_quorum(&mut self, members: BTreeMap<BrokerId, QuorumMember>) {
         let mut voters = members.values().filter(|member| member.is_voter).zip(1..);
-        let missing = voters.find(|(voter, _)| !voter.is_live && (!voter.is_caught_up || self.sessions.may_be_forked));
-        self.sessions.may_be_forked &= missing.is_some();
-        self.sessions.fork_margin = missing.map_or(0, |(_, rank)| rank * FORK_MARGIN);
+        let missing =
+            voters.find(|(voter, _)| !voter.is_live && (!voter.is_caught_up || self.sessions.may_be_rolled_back));
+        self.sessions.may_be_rolled_back &= missing.is_some();
+        self.sessions.skip_count = missing.map_or(0, |(_, rank)| rank * SKIP_PER_VOTER);
         self.quorum = members;
     }
 

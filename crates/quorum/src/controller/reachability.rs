@@ -23,13 +23,13 @@ pub(crate) const MAX_HOPS: usize = 2;
 
 #[derive(Default)]
 pub(crate) struct Reachability {
-    next_survey_ms: i64,
-    /// For each voter and broker, the start of the last survey in which they reached each other.
+    next_probe_ms: i64,
+    /// For each voter and broker, the start of the last probe in which they reached each other.
     reached_ms: Arc<Mutex<BTreeMap<(u64, BrokerId), i64>>>,
 }
 
 impl Reachability {
-    /// Starts a survey if one is due. Once a session has expired, returns the voter that should take over, if any.
+    /// Starts a probe if one is due. Once a session has expired, returns the voter that should take over, if any.
     pub fn check(
         &mut self,
         identity: &Arc<Identity>,
@@ -37,16 +37,16 @@ impl Reachability {
         image: &ClusterImage,
         now_ms: i64,
     ) -> Option<u64> {
-        // By default, three fifths of a session are enough for a survey's three round trips of 300 ms.
+        // By default, three fifths of a session are enough for a probe's three round trips of 300 ms.
         let fifth_ms = controller.session_timeout_ms() / 5;
         let silent = controller.silent_brokers(image, 2 * fifth_ms, now_ms);
         if silent.is_empty() {
             return None;
         }
         let unfenced: BTreeSet<BrokerId> = image.live_brokers().map(|broker| broker.broker_id).collect();
-        if self.next_survey_ms <= now_ms {
-            self.next_survey_ms = now_ms + fifth_ms;
-            self.survey(identity, &unfenced, now_ms);
+        if self.next_probe_ms <= now_ms {
+            self.next_probe_ms = now_ms + fifth_ms;
+            self.probe(identity, &unfenced, now_ms);
         }
         if !controller.has_expired_session(image, now_ms) {
             return None;
@@ -57,7 +57,7 @@ impl Reachability {
         better_voter(identity.node_id, &reached_ms.keys().copied().chain(heard).collect())
     }
 
-    fn survey(&self, identity: &Arc<Identity>, brokers: &BTreeSet<BrokerId>, now_ms: i64) {
+    fn probe(&self, identity: &Arc<Identity>, brokers: &BTreeSet<BrokerId>, now_ms: i64) {
         let Some(membership) = identity.membership() else { return };
         for voter in membership.voter_ids() {
             for broker in brokers.iter().filter_map(|id| u64::try_from(id.value()).ok()) {

@@ -28,7 +28,7 @@ use vltava_peer::raft::Envelope;
 use vltava_types::{DirectoryId, IncarnationId, Uuid};
 
 use super::history::{self, FormationId, RefusedLeader};
-use super::witness::VoterLogs;
+use super::voter_logs::VoterLogs;
 use crate::controller::activity::Commits;
 use crate::raft::metrics;
 use crate::raft::peers::Peers;

@@ -31,7 +31,7 @@ use super::types::{LogId, Member, Snapshot, TypeConfig, Vote};
 use super::wire;
 use crate::controller::active_controller::LeaderContact;
 use crate::membership::identity::Identity;
-use crate::membership::{has_responded, witness};
+use crate::membership::{has_responded, voter_logs};
 use crate::store::log_store::MAX_REQUEST_BYTES;
 use crate::store::state_machine::SnapshotData;
 
@@ -160,9 +160,9 @@ impl PeerConnection {
         }
     }
 
-    /// Withdraws the grant of a voter that has lost committed entries ([`crate::membership::witness`]).
+    /// Withdraws the grant of a voter that has lost committed entries ([`crate::membership::voter_logs`]).
     fn check_voter(&self, mut response: VoteResponse<TypeConfig>, own_last: Option<LogId>) -> VoteResponse<TypeConfig> {
-        response.vote_granted &= witness::counts(&self.identity, self.target, response.last_log_id, own_last);
+        response.vote_granted &= voter_logs::counts(&self.identity, self.target, response.last_log_id, own_last);
         response
     }
 

@@ -51,7 +51,7 @@ use super::reserve::{ALLOCATE_INTERVAL, FULL_DISK_BACKOFF, Reserve, is_full};
 use super::retained::LogSize;
 use super::state_file::{STATE_FILE, StateFile};
 use crate::membership::history::{EntryDigest, FormationId, LogSummary};
-use crate::membership::witness::Witnessed;
+use crate::membership::voter_logs::VoterCommits;
 use crate::raft::election_delay::VoteWrite;
 use crate::raft::encoding::{decode_payload, encode_payload};
 use crate::raft::types::{Entry, LogId, Payload, TypeConfig, Vote, log_id, term_of};
@@ -277,9 +277,9 @@ impl LogStore {
     }
 
     /// Stores what the other voters are known to hold, within a second.
-    pub fn save_witnessed(&self, witnessed: Witnessed) -> io::Result<()> {
-        self.shared.lock().state.witnessed.clone_from(&witnessed);
-        self.queue(Write::Witnessed { witnessed })
+    pub fn save_voter_commits(&self, voter_commits: VoterCommits) -> io::Result<()> {
+        self.shared.lock().state.voter_commits.clone_from(&voter_commits);
+        self.queue(Write::VoterCommits { voter_commits })
     }
 
     /// Waits for the queued writes, and makes the lazily written parts of the state file durable.
@@ -405,7 +405,7 @@ enum Write {
     Purge { log_id: LogId },
     Vote { vote: Vote, done: oneshot::Sender<io::Result<()>> },
     Committed { committed: Option<LogId> },
-    Witnessed { witnessed: Witnessed },
+    VoterCommits { voter_commits: VoterCommits },
     State { done: oneshot::Sender<io::Result<()>> },
     Cluster { cluster_id: String, formation_id: Option<FormationId>, done: oneshot::Sender<io::Result<()>> },
 }
@@ -420,7 +420,7 @@ impl Write {
             | Self::State { done }
             | Self::Cluster { done, .. } => drop(done.send(result)),
             // The next write reports a failure.
-            Self::Purge { .. } | Self::Committed { .. } | Self::Witnessed { .. } => {}
+            Self::Purge { .. } | Self::Committed { .. } | Self::VoterCommits { .. } => {}
         }
     }
 }
@@ -464,7 +464,7 @@ struct Disk {
     committed: Option<LogId>,
     committed_written_at: Instant,
     durable_commit: Arc<Mutex<Option<LogId>>>,
-    has_unwritten_witnessed: bool,
+    has_unwritten_voter_commits: bool,
     /// The oldest pending write, or the flush before it, is waiting for free space.
     waits_for_space: bool,
     failure: Option<(io::ErrorKind, String)>,
@@ -499,7 +499,7 @@ impl Disk {
             reserve,
             committed: state.committed,
             durable_commit: Arc::new(Mutex::new(state.committed)),
-            has_unwritten_witnessed: false,
+            has_unwritten_voter_commits: false,
             state,
             unflushed: Vec::new(),
             committed_written_at: Instant::now(),
@@ -618,7 +618,7 @@ impl Disk {
     /// Whether the state file is out of date. The loss of entries beyond its commit index would go undetected.
     fn is_state_behind(&self) -> bool {
         self.failure.is_none()
-            && (self.has_unwritten_witnessed || (self.committed > self.state.committed && self.holds_committed()))
+            && (self.has_unwritten_voter_commits || (self.committed > self.state.committed && self.holds_committed()))
     }
 
     fn holds_committed(&self) -> bool {
@@ -626,7 +626,7 @@ impl Disk {
     }
 
     fn change(&mut self, write: &Write) -> io::Result<()> {
-        if !matches!(write, Write::Append { .. } | Write::Committed { .. } | Write::Witnessed { .. }) {
+        if !matches!(write, Write::Append { .. } | Write::Committed { .. } | Write::VoterCommits { .. }) {
             self.flush()?;
         }
         match write {
@@ -648,9 +648,9 @@ impl Disk {
                 self.committed = *committed;
                 Ok(())
             }
-            Write::Witnessed { witnessed } => {
-                self.state.witnessed.clone_from(witnessed);
-                self.has_unwritten_witnessed = true;
+            Write::VoterCommits { voter_commits } => {
+                self.state.voter_commits.clone_from(voter_commits);
+                self.has_unwritten_voter_commits = true;
                 Ok(())
             }
             Write::State { .. } => {
@@ -736,7 +736,7 @@ impl Disk {
         }
         self.committed_written_at = Instant::now();
         self.state.write(&self.directory).inspect_err(|_| self.state.committed = written)?;
-        self.has_unwritten_witnessed = false;
+        self.has_unwritten_voter_commits = false;
         Ok(())
     }
 

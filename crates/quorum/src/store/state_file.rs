@@ -12,7 +12,7 @@ use vltava_host::{fs, random};
 use vltava_types::DirectoryId;
 
 use crate::membership::history::FormationId;
-use crate::membership::witness::Witnessed;
+use crate::membership::voter_logs::VoterCommits;
 use crate::raft::types::{LogId, Vote, log_id, term_of};
 
 /// The file's name within the log's directory, as in Kafka.
@@ -40,7 +40,7 @@ pub(crate) struct StateFile {
     /// Everything up to this, inclusive, has been removed from the log.
     pub purged: Option<LogId>,
     /// Written as lazily as the commit index. Earlier releases ignore it.
-    pub witnessed: Witnessed,
+    pub voter_commits: VoterCommits,
 }
 
 impl StateFile {
@@ -54,7 +54,7 @@ impl StateFile {
             vote: None,
             committed: None,
             purged: None,
-            witnessed: Witnessed::new(),
+            voter_commits: VoterCommits::new(),
         }
     }
 
@@ -100,7 +100,7 @@ impl StateFile {
                 let _ = writeln!(text, "{name}={},{}", term_of(log_id), log_id.index);
             }
         }
-        for (directory_id, log_id) in &self.witnessed {
+        for (directory_id, log_id) in &self.voter_commits {
             let _ = writeln!(text, "witnessed={directory_id},{},{}", term_of(log_id), log_id.index);
         }
         format!("version={VERSION}{CRC}{}\n{text}", crc32c::crc32c(text.as_bytes()))
@@ -133,7 +133,7 @@ impl StateFile {
                 Some(if parse(committed)? { Vote::new_committed(term, node_id) } else { Vote::new(term, node_id) })
             }
         };
-        let witnessed = text.lines().filter_map(|line| line.strip_prefix("witnessed=")).map(|value| {
+        let voter_commits = text.lines().filter_map(|line| line.strip_prefix("witnessed=")).map(|value| {
             let [directory_id, term, index] = fields(value)?;
             Some((DirectoryId(parse(directory_id)?), log_id(parse(term)?, parse(index)?)))
         });
@@ -152,7 +152,7 @@ impl StateFile {
             vote,
             committed: log_id("committed")?,
             purged: log_id("purged")?,
-            witnessed: witnessed.collect::<Option<_>>()?,
+            voter_commits: voter_commits.collect::<Option<_>>()?,
         })
     }
 }
@@ -197,14 +197,14 @@ mod tests {
             vote: None,
             committed: None,
             purged: None,
-            witnessed: Witnessed::new(),
+            voter_commits: VoterCommits::new(),
         };
         let used = StateFile {
             formation_id: Some(FormationId::from_random([9; 16])),
             vote: Some(Vote::new_committed(7, 2)),
             committed: Some(log_id(7, 100)),
             purged: Some(log_id(3, 12)),
-            witnessed: [(DirectoryId::from_random([8; 16]), log_id(7, 99))].into(),
+            voter_commits: [(DirectoryId::from_random([8; 16]), log_id(7, 99))].into(),
             ..new.clone()
         };
         for state in [new, used] {

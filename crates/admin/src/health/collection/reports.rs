@@ -18,7 +18,7 @@ use crate::rpc::{Channel, Failure};
 const FENCED_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whom to ask.
-pub struct Survey {
+pub struct Collector {
     admin: Admin,
     addresses: BTreeMap<String, Expected>,
     controllers: Vec<i32>,
@@ -42,7 +42,7 @@ pub struct Answers {
 /// `None` from Kafka and older releases.
 type Answer = Result<Option<NodeReport>, Cause>;
 
-impl Survey {
+impl Collector {
     pub fn new(mut admin: Admin, facts: &Facts) -> Self {
         let bootstrap = admin.client().bootstrap().iter();
         let mut addresses: BTreeMap<_, _> = bootstrap.map(|address| (address.clone(), Expected::Unknown)).collect();

@@ -75,7 +75,7 @@ impl Balancing {
     pub(super) fn end_moves(&mut self, draft: &mut Draft<'_>, handovers: &Handovers, settings: &Settings, now_ms: i64) {
         let image = draft.image.clone();
         self.progress.retain(|partition, _| image.balancer.moves.contains_key(partition));
-        let abandoned = std::mem::take(&mut self.abandoned);
+        let failed_copies = std::mem::take(&mut self.failed_copies);
         for (&id, own) in image.balancer.moves.iter() {
             let partition = partition_of(&image, id);
             let copying = Vec::from_iter(copies_in_progress(draft, id, partition, own));
@@ -104,7 +104,7 @@ impl Balancing {
             {
                 self.plan = None;
             } else {
-                self.abandoned.extend(doomed);
+                self.failed_copies.extend(doomed);
                 let (bytes, copied_bytes) = measure(draft, id, own);
                 let remaining = bytes - copied_bytes;
                 // A new controller knows no size until the brokers report, and zero would stay the least remainder.
@@ -113,7 +113,7 @@ impl Balancing {
                 }
             }
         }
-        self.plan.take_if(|_| !self.abandoned.is_subset(&abandoned));
+        self.plan.take_if(|_| !self.failed_copies.is_subset(&failed_copies));
     }
 
     /// Urgent moves do not wait for the others' places, and a move that cannot advance takes none.

@@ -111,13 +111,13 @@ impl<'a> Comparison<'a> {
         if ElectionState::has_outages(&draft.image) {
             comparison.weigh_later_epochs(draft, &state.outage.later_logs);
         }
-        let may_be_abandoned = |(_, log): &Candidate<'_>| {
+        let may_be_superseded = |(_, log): &Candidate<'_>| {
             let is_old = !is_recorded || log.latest_epoch().unwrap_or(LeaderEpoch(0)) < state.unverified_epoch;
             is_old && !comparison.is_metadata_stale()
         };
-        let abandoned = comparison.reported().filter(|log| may_be_abandoned(log) && comparison.is_abandoned(*log));
-        let abandoned: Vec<BrokerId> = abandoned.map(|(replica, _)| replica.id).collect();
-        for replica in comparison.replicas.iter_mut().filter(|replica| abandoned.contains(&replica.id)) {
+        let superseded = comparison.reported().filter(|log| may_be_superseded(log) && comparison.is_superseded(*log));
+        let superseded: Vec<BrokerId> = superseded.map(|(replica, _)| replica.id).collect();
+        for replica in comparison.replicas.iter_mut().filter(|replica| superseded.contains(&replica.id)) {
             (replica.presence, replica.is_overruled) = (Presence::Reported(&BLANK_LOG), true);
         }
         comparison
@@ -135,10 +135,10 @@ impl<'a> Comparison<'a> {
         self.later_logs = self.replicas.iter().filter(is_later).map(|replica| replica.id).collect();
         let [suspect] = self.later_logs[..] else { return };
         // The replacement of a lost log knows nothing.
-        let is_witness = |(replica, log): &Candidate<'_>| replica.id != suspect && log.history.is_original;
+        let is_other_original = |(replica, log): &Candidate<'_>| replica.id != suspect && log.history.is_original;
         let later = self.reported().find_map(|(_, log)| log.later.as_deref());
         let refutes = |(_, log): Candidate<'_>| later.is_some_and(|later| !later.contains_committed(log));
-        let is_refuted = self.reported_members().filter(is_witness).any(refutes);
+        let is_refuted = self.reported_members().filter(is_other_original).any(refutes);
         if is_refuted && draft.brokers_with_later_epochs().all(|id| id == suspect) {
             self.later_logs.clear();
             for replica in self.replicas.iter_mut().filter(|replica| replica.id == suspect) {
@@ -163,14 +163,14 @@ impl<'a> Comparison<'a> {
         self.reported().filter_map(|(_, log)| Some(log.later.as_ref()?.end.last_epoch)).max()
     }
 
-    /// Whether another log shows that an unverified election has abandoned this one's history. Only pairs with an emptied
+    /// Whether another log shows that an unverified election has replaced this one's history. Only pairs with an emptied
     /// log need this check, because they are otherwise compared by their end offsets.
-    fn is_abandoned(&self, (replica, log): Candidate<'_>) -> bool {
+    fn is_superseded(&self, (replica, log): Candidate<'_>) -> bool {
         let is_only_member = self.reported_members().all(|(member, _)| member.id == replica.id);
-        let mut witnesses =
+        let mut others =
             self.reported().filter(|(other, _)| !other.is_overruled && (other.is_member || is_only_member));
         let (is_suspect, end_offset) = (replica.is_damaged || !replica.is_member, log.end.log_end_offset);
-        witnesses.any(|(other, its)| match (log.is_empty(), log.history.start_epoch) {
+        others.any(|(other, its)| match (log.is_empty(), log.history.start_epoch) {
             (true, Some(start_epoch)) => its.has_later_record(start_epoch, end_offset),
             // An older release has emptied the log, or its epoch is lost.
             (true, None) => is_suspect && !its.is_empty() && its.end.log_end_offset < end_offset,

@@ -153,7 +153,7 @@ impl PartitionUpdate {
         if is_new_isr && let Some(leader) = self.target.leader.or_else(|| self.elect_by_log_end(draft)) {
             self.start_isr(leader, draft);
         }
-        let has_skipped = self.skip_forgotten_epochs(draft, is_new_isr);
+        let has_skipped = self.skip_lost_epochs(draft, is_new_isr);
         if unverified_epoch != self.state.unverified_epoch {
             let (before, target) = (&self.before, &self.target);
             let has_matched = |id: &BrokerId| target.isr.contains(id) || (before.isr.contains(id) && may_lead(*id));
@@ -321,17 +321,19 @@ impl PartitionUpdate {
         target.last_known_eligible_replicas.retain(|replica| *replica != leader && !may_commit);
     }
 
-    /// Before the partition continues without a replica, skips the epochs that a forgotten history may have given to it.
+    /// Before the partition continues without a replica, skips the epochs that a history that the quorum has lost may have given to it.
     /// Returns whether it did.
-    fn skip_forgotten_epochs(&mut self, draft: &Draft<'_>, is_new_isr: bool) -> bool {
+    fn skip_lost_epochs(&mut self, draft: &Draft<'_>, is_new_isr: bool) -> bool {
         let (before, target) = (&self.before, &self.target);
         let has_changed = is_new_isr || target.leader != before.leader || target.isr.len() < before.isr.len();
-        let margin = draft.fork_margin(&target.replicas, is_new_isr);
+        let skipped = draft.epochs_to_skip(&target.replicas, is_new_isr);
         // The upper half is left to ordinary elections.
         let has_room = target.leader_epoch.value() < i32::MAX / 2;
-        let Some(margin) = margin.filter(|_| has_changed && has_room && target.leader.is_some()) else { return false };
+        let Some(skipped) = skipped.filter(|_| has_changed && has_room && target.leader.is_some()) else {
+            return false;
+        };
         self.state.unverified_epoch =
-            self.state.unverified_epoch.max(LeaderEpoch(target.leader_epoch.value() + margin));
+            self.state.unverified_epoch.max(LeaderEpoch(target.leader_epoch.value() + skipped));
         true
     }
 

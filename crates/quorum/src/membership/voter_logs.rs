@@ -3,7 +3,7 @@
 //! Such a voter keeps its directory id and cannot notice the loss itself. With a lagging voter it would form a majority
 //! that lacks committed entries, and it might vote twice in a term. Each voter therefore records the last committed
 //! entry that it has seen each other voter hold on disk. A candidate does not count the vote of a node whose log ends
-//! before that entry. A rolled-back candidate needs no rule: the witness holds the entry too, so Raft denies its vote.
+//! before that entry. A rolled-back candidate needs no rule: the other voter holds the entry too, so Raft denies its vote.
 //!
 //! The vote does count if every voter has answered and none has a more up-to-date log than the candidate. Waiting
 //! could then gain nothing, and voters that were all restored from copies of different ages would wait forever.
@@ -48,7 +48,7 @@ const OUTAGE: Duration = Duration::from_secs(3);
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// For each other voter's directory, a committed entry that both it and this node have held on disk.
-pub(crate) type Witnessed = BTreeMap<DirectoryId, LogId>;
+pub(crate) type VoterCommits = BTreeMap<DirectoryId, LogId>;
 
 /// What a candidate has learned from the responses to its vote and pre-vote requests.
 pub(crate) struct VoterLogs {
@@ -122,8 +122,8 @@ pub(crate) fn counts(identity: &Identity, voter: u64, last: Option<LogId>, candi
     if voters.keys().all(|other| logs.is_at_most(*other, candidate_last, now)) {
         return true;
     }
-    let witnessed = voters.get(&voter).and_then(|id| state.witnessed.get(id)).copied();
-    if witnessed <= last || mutation::is_off("witnessed-commits") {
+    let committed = voters.get(&voter).and_then(|id| state.voter_commits.get(id)).copied();
+    if committed <= last || mutation::is_off("witnessed-commits") {
         return !logs.is_starting(state.committed, now);
     }
     if logs.reported_at.is_none_or(|at| at + REPORT_INTERVAL <= now) {
@@ -172,17 +172,17 @@ pub(crate) async fn update(identity: &Identity) -> bool {
     }
     let state = &identity.log_store.state();
     let ask = |(voter, directory_id): (u64, DirectoryId)| async move {
-        let known = state.witnessed.get(&directory_id).copied();
+        let known = state.voter_commits.get(&directory_id).copied();
         let reported = if known < state.committed { durable_commit(identity, voter, directory_id).await } else { None };
         Some((directory_id, known.max(reported.min(identity.log_store.durable_commit()))?))
     };
     let requests: Vec<_> = other_voters(identity).into_iter().map(ask).collect();
     let found = join_all(requests).await;
     let is_current = found.iter().all(|entry| state.committed <= entry.map(|(_, log_id)| log_id));
-    let witnessed: Witnessed = found.into_iter().flatten().collect();
-    if witnessed != state.witnessed {
+    let voter_commits: VoterCommits = found.into_iter().flatten().collect();
+    if voter_commits != state.voter_commits {
         // If the writer has failed, Raft stops the node.
-        let _ = identity.log_store.save_witnessed(witnessed);
+        let _ = identity.log_store.save_voter_commits(voter_commits);
     }
     is_current
 }
