@@ -10,6 +10,7 @@
 //! - `status` decides whether the replica is online and serves clients.
 //! - `corruption` decides when a corrupt log is reset and when it is kept.
 //! - `evidence` reports the log to elections, and guards its records against a leader that lacks them.
+//!   `reports` queues what it tells the controller.
 //! - `maintenance`, `cleaning` and `relocation` do retention, checkpoints and flushes; compaction; and moves between
 //!   disks.
 //!
@@ -36,6 +37,7 @@ mod maintenance;
 mod mirroring;
 mod read;
 mod relocation;
+mod reports;
 mod role;
 mod status;
 mod tiering;
@@ -48,11 +50,12 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::Notify;
+use vltava_replication::integrity::ReplicaIntegrity;
 use vltava_replication::{
     Completeness, DiscardPolicy, Durability, FollowerState, LogOffsets, SequenceGapTracker, TransactionGate,
 };
 use vltava_storage::{Log, PartitionName};
-use vltava_types::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, TopicPartition};
+use vltava_types::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 
 use crate::dirty_set::DirtySet;
 use crate::disk::Disk;
@@ -66,6 +69,7 @@ pub(crate) use cleaning::AfterFailure;
 pub use context::PartitionContext;
 pub use corruption::{CorruptionResponse, corruption_response};
 pub use debugging::ReplicaView;
+pub(crate) use evidence::reason_to_keep;
 pub use flush_group::FlushGroup;
 pub use follower::LeaderUpdateError;
 #[cfg(vltava_sim)]
@@ -163,20 +167,9 @@ struct State {
     /// On a follower: the subscription to the leader, which carries acknowledgements.
     upstream: Option<StreamWaker>,
     discard_policy: DiscardPolicy,
-    /// The last leader epoch in which this replica refused to truncate.
-    refused_in: Option<LeaderEpoch>,
-    /// The last epoch in which this replica reported that its log matches the leader's.
-    matched_in: Option<LeaderEpoch>,
-    /// The last partition epoch in which this replica committed records alone.
-    sole_copy_in: Option<PartitionEpoch>,
-    /// The end of the records that this replica may have acknowledged with acks=1, in this run or an earlier one.
-    acknowledged_alone_below: Offset,
+    integrity: ReplicaIntegrity,
     #[cfg(vltava_sim)]
     resets: u64,
-    /// The last epoch of a log that may have had unreplicated `acks=1` records at the last shutdown.
-    stopped_in: Option<LeaderEpoch>,
-    /// Whether other metadata may have committed any record of the log. That ends when it leads or matches a leader's.
-    may_be_of_other_history: bool,
     /// Whether `acks=1` requests may be waiting for a planned election. They are woken if it does not come.
     was_handing_over: bool,
     /// Since when the log has had unflushed records, for `flush.ms`.
@@ -238,8 +231,7 @@ impl Partition {
         let checkpointed_log_start = log.missing_from().unwrap_or(offsets.log_start_offset);
         let mut completeness = Completeness::default();
         completeness.on_cleaning(disk.log_dir.cleaned_up_to(&name).unwrap_or_default());
-        let has_tail = offsets.high_watermark < offsets.log_end_offset && disk.log_dir.has_unreplicated_tails();
-        let stopped_in = log.epochs().epoch_of(offsets.log_end_offset.plus(-1)).filter(|_| has_tail);
+        let integrity = ReplicaIntegrity::new(disk.log_dir.last_run(&name), offsets, log.epochs());
         let state = State {
             log: Some(log),
             role,
@@ -258,14 +250,9 @@ impl Partition {
             end_of_data: None,
             upstream: None,
             discard_policy: DiscardPolicy::default(),
-            refused_in: None,
-            matched_in: None,
-            sole_copy_in: None,
-            acknowledged_alone_below: offsets.log_end_offset,
+            integrity,
             #[cfg(vltava_sim)]
             resets: 0,
-            stopped_in,
-            may_be_of_other_history: disk.log_dir.may_be_of_other_history(&name),
             was_handing_over: false,
             unflushed_since_ms: None,
         };

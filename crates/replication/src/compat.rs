@@ -5,8 +5,8 @@
 use vltava_types::{BrokerId, LeaderEpoch, Offset};
 
 use crate::{
-    EpochCache, FollowerAction, FollowerState, IsolatedBroker, LeaderState, LivenessProbe, MAX_PROBE_AGE_MS,
-    SequenceGapTracker,
+    DiscardPolicy, EpochCache, FollowerAction, FollowerState, IsolatedBroker, LeaderState, LivenessProbe, LogOffsets,
+    MAX_PROBE_AGE_MS, SequenceGapTracker,
 };
 
 #[deprecated(since = "0.1.2", note = "renamed to `IsolatedBroker`")]
@@ -23,6 +23,14 @@ pub const MAX_SIGHTING_AGE_MS: i64 = MAX_PROBE_AGE_MS;
 
 #[deprecated(since = "0.1.2", note = "renamed to `SequenceGapTracker`")]
 pub type Resumption = SequenceGapTracker;
+
+impl DiscardPolicy {
+    #[deprecated(since = "0.1.5", note = "renamed to `deletion_to_repeat`")]
+    #[must_use]
+    pub fn forgotten_deletion(&self, offsets: LogOffsets, epochs: &EpochCache) -> Option<Offset> {
+        self.deletion_to_repeat(offsets, epochs)
+    }
+}
 
 impl LeaderState {
     #[deprecated(since = "0.1.2", note = "renamed to `is_idle`")]

@@ -14,11 +14,11 @@
 pub mod catch_up;
 mod compat;
 mod completeness;
-mod discard;
 mod epoch_cache;
 mod fencing;
 mod flush_times;
 mod follower;
+pub mod integrity;
 mod isolated;
 mod leader;
 mod min_isr;
@@ -31,11 +31,11 @@ mod transaction_gate;
 #[allow(deprecated)]
 pub use compat::{CutOff, MAX_SIGHTING_AGE_MS, Resumption, Sighting, Sign};
 pub use completeness::{Completeness, Incomplete};
-pub use discard::{Discard, DiscardPolicy};
 pub use epoch_cache::{EpochCache, EpochEndOffset, EpochEntry};
 pub use fencing::{FencingError, check_leader_epoch};
 pub use flush_times::FlushTimes;
 pub use follower::{FollowerAction, FollowerState, LeaderMessageError};
+pub use integrity::{Discard, DiscardPolicy};
 pub use isolated::{IsolatedBroker, Liveness, LivenessProbe, MAX_PROBE_AGE_MS};
 pub use leader::{
     AckState, BrokerStatus, Departure, Durability, FetchPosition, FirstRecords, FollowerError, FollowerSubscription,

@@ -8,7 +8,7 @@ use vltava_types::{LeaderEpoch, Offset};
 
 use crate::{
     CleanedUpTo, CleaningPass, DuplicateLog, Inspection, LoadedLog, Log, LogCheckpoint, LogDir, LogReader,
-    PartitionName, StorageError,
+    PartitionName, StoppedDirectory, StorageError,
 };
 
 #[deprecated(since = "0.1.2", note = "renamed to `DuplicateLog`")]
@@ -72,7 +72,19 @@ impl LogCheckpoint {
     }
 }
 
+impl StoppedDirectory {
+    #[deprecated(since = "0.1.5", note = "renamed to `mark_other_history`")]
+    pub fn distrust_logs(&self) -> Result<(), StorageError> {
+        self.mark_other_history()
+    }
+}
+
 impl LogDir {
+    #[deprecated(since = "0.1.5", note = "renamed to `mark_other_history`")]
+    pub fn distrust_logs(&self) -> Result<(), StorageError> {
+        self.mark_other_history()
+    }
+
     #[deprecated(since = "0.1.2", note = "renamed to `is_possibly_incomplete`")]
     #[must_use]
     pub fn is_doubtful(&self, partition: &PartitionName) -> bool {

@@ -8,9 +8,9 @@ mod entries;
 pub(crate) mod flusher;
 mod hosted_topics;
 mod incomplete_logs;
-mod last_epoch;
 mod loading;
 pub(crate) mod log_manager;
+mod markers;
 pub(crate) mod relocation;
 mod removal;
 mod removed_records;
@@ -22,15 +22,16 @@ use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
 use vltava_host::fs;
 use vltava_host::fs::Directory;
-use vltava_host::task::block_in_place;
-use vltava_types::{BrokerEpoch, DirectoryId, Offset, TimestampMs, Uuid};
+use vltava_replication::integrity::{DirectoryFacts, History, LastRun};
+use vltava_types::{DirectoryId, Offset, TimestampMs, Uuid};
 
 use crate::error::{AtPath, ignore_if_full};
+use crate::file::import_stage::Stage;
 use crate::file::lock::Lock;
 use crate::log::check_is_free;
 use crate::state::meta_properties;
@@ -44,17 +45,13 @@ pub use adoption::request_adoption;
 pub use creation::UnsyncedLog;
 pub(crate) use entries::Entry;
 pub use hosted_topics::HostedTopics;
-pub(crate) use incomplete_logs::mark_metadata_replaced;
-pub(crate) use last_epoch::write_last_broker_epoch;
 pub use loading::{LoadFailure, LoadedLog};
+pub(crate) use markers::{
+    CLEAN_SHUTDOWN_FILE, FAILED_FILE, mark_metadata_replaced, parse_clean_shutdown_marker, write_last_broker_epoch,
+};
 pub use removal::Removal;
 pub use survey::Survey;
 
-pub(crate) const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";
-/// The failure marker: exists from an I/O error until a start has reread the directory from the disk. It need not be
-/// durable, because it only warns against the page cache, which a reboot clears too.
-pub(crate) const FAILED_FILE: &str = "vltava-failed";
-const UNREPLICATED_TAILS_FILE: &str = "vltava-unreplicated-tails";
 const JOB_PROGRESS_FILE: &str = "vltava-job-progress";
 pub(crate) const RECOVERY_POINT_CHECKPOINT: &str = "recovery-point-offset-checkpoint";
 pub(crate) const HIGH_WATERMARK_CHECKPOINT: &str = "replication-offset-checkpoint";
@@ -80,18 +77,13 @@ pub struct LogDir {
     pub(crate) start_epochs: StartEpochs,
     cleaned: Arc<OffsetCheckpoint>,
     incomplete_marks: OffsetCheckpoint,
-    /// Every log counts as possibly incomplete, because the marks are lost or cannot be written, or the logs may have
-    /// missed tombstones.
-    are_all_incomplete: AtomicBool,
-    /// [`LogDir::distrust_logs`] is not durable yet.
-    has_unwritten_distrust: AtomicBool,
-    /// The logs may be stale, or from a release that kept no marks, so loading marks all of them.
-    may_be_stale: AtomicBool,
+    /// What the marker files said at this start. No other lock is taken under this one.
+    facts: Mutex<DirectoryFacts>,
+    last_run: Mutex<LastRun>,
+    /// [`LogDir::mark_other_history`] is not durable yet.
+    is_other_history_unwritten: AtomicBool,
+    /// Whether the flushed marker exists now. Held while it is removed.
     has_flushed_marker: Mutex<bool>,
-    /// The directory had a failure marker when it was opened: see [`FAILED_FILE`].
-    distrusts_cache: bool,
-    /// A checkpoint file was malformed and ignored, so it is unknown what was committed and flushed here.
-    has_lost_checkpoint: bool,
     progress: LoadProgress,
     /// Partitions that were being moved here when the last run ended.
     interrupted_moves: Mutex<Vec<PartitionName>>,
@@ -109,10 +101,15 @@ impl LogDir {
     pub(crate) fn open_at(path: &Path, start_id: Uuid, progress: LoadProgress) -> Result<Self, StorageError> {
         fs::create_dir_all_durably(path).at(path)?;
         let lock = Lock::take(path)?;
-        let mut has_lost_checkpoint = false;
+        let (mut facts, mut last_run) = (DirectoryFacts::default(), LastRun::default());
+        facts.has_failure_marker = markers::exists(path, FAILED_FILE);
+        last_run.lacks_high_watermarks = !markers::exists(path, HIGH_WATERMARK_CHECKPOINT);
+        if matches!(Stage::of(path), Ok(Some(Stage::Imported))) {
+            last_run.history = History::Imported;
+        }
         // A malformed checkpoint counts as empty. Recovery then scans whole logs, cannot detect lost records, and
         // starts each log at its first segment.
-        let last_start_id = fs::read(path.join(incomplete_logs::START_ID_FILE)).ok();
+        let last_start_id = fs::read(path.join(markers::START_ID_FILE)).ok();
         let mut checkpoint = |name: &str| {
             let (mut checkpoint, mut is_damaged) = OffsetCheckpoint::open_or_discard(path.join(name))?;
             // A recovery point that is too high only makes recovery report a loss.
@@ -121,21 +118,23 @@ impl LogDir {
                 is_damaged |= checkpoint.limit_by(limits, last_start_id.as_deref(), start_id);
             }
             // Without the cleaner's offsets, the logs are only compacted again.
-            has_lost_checkpoint |= is_damaged && name != CLEANER_CHECKPOINT;
+            facts.has_damaged_checkpoint |= is_damaged && name != CLEANER_CHECKPOINT;
+            last_run.lacks_high_watermarks |= is_damaged && name == HIGH_WATERMARK_CHECKPOINT;
             Ok(Arc::new(checkpoint))
         };
-        let incomplete_marks = path.join(incomplete_logs::INCOMPLETE_MARKS_FILE);
-        let is_first = fs::metadata(&incomplete_marks).is_err();
-        let (incomplete_marks, has_lost_marks) = OffsetCheckpoint::open_or_discard(incomplete_marks)?;
-        let log_dir = Self {
+        let is_first = !markers::exists(path, markers::INCOMPLETE_MARKS_FILE);
+        let (incomplete_marks, has_lost_marks) =
+            OffsetCheckpoint::open_or_discard(path.join(markers::INCOMPLETE_MARKS_FILE))?;
+        // Such a directory is new, or from a release that kept no marks, so no mark was lost.
+        facts.may_be_stale = is_first && last_start_id.is_none() && siblings::read(path).is_empty();
+        facts.lacks_marks = (is_first || has_lost_marks) && !facts.may_be_stale;
+        Ok(Self {
             directory: Directory::open(path).at(path)?,
             _lock: lock,
             journal: Arc::new(Journal::new(path)),
             start_id,
             incomplete_marks,
-            are_all_incomplete: AtomicBool::new(is_first || has_lost_marks),
-            has_unwritten_distrust: AtomicBool::new(false),
-            may_be_stale: AtomicBool::new(false),
+            is_other_history_unwritten: AtomicBool::new(false),
             has_flushed_marker: Mutex::default(),
             meta_properties: Mutex::new(read_meta_properties(path)?),
             changing_features: Mutex::default(),
@@ -144,19 +143,13 @@ impl LogDir {
             log_start_offsets: checkpoint(LOG_START_CHECKPOINT)?,
             start_epochs: StartEpochs::open(path),
             cleaned: checkpoint(CLEANER_CHECKPOINT)?,
-            has_lost_checkpoint,
-            distrusts_cache: fs::metadata(path.join(FAILED_FILE)).is_ok(),
+            facts: Mutex::new(facts),
+            last_run: Mutex::new(last_run),
             progress,
             interrupted_moves: Mutex::default(),
             deleted: Mutex::default(),
             path: path.to_owned(),
-        };
-        if is_first && log_dir.last_start_id().is_none() && log_dir.siblings().is_empty() {
-            // The directory is new, or from a release that kept no marks, so no mark was lost.
-            log_dir.are_all_incomplete.store(false, Ordering::Release);
-            log_dir.may_be_stale.store(true, Ordering::Release);
-        }
-        Ok(log_dir)
+        })
     }
 
     #[must_use]
@@ -235,57 +228,6 @@ impl LogDir {
         change(&mut required);
         let Some(properties) = self.meta_properties().filter(|_| required != recorded) else { return Ok(()) };
         fs::write_atomically(&path, properties.print_with(&required).as_bytes()).at_or_full(&path)
-    }
-
-    /// Removes the clean-shutdown marker, and returns the last run's broker epoch if it shut down cleanly. The removal
-    /// is durable on return, so that a crash during loading counts as unclean (KAFKA-10471). Call it once, before
-    /// [`LogDir::load`].
-    pub fn take_clean_shutdown_marker(&self) -> Result<Option<BrokerEpoch>, StorageError> {
-        let path = self.path.join(CLEAN_SHUTDOWN_FILE);
-        let contents = match fs::read(&path) {
-            Ok(contents) => contents,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(error).at(&path),
-        };
-        fs::remove_file(&path).at(&path)?;
-        fs::sync_dir(&self.path).at(&self.path)?;
-        if crate::journal::was_left_open(&self.path)? {
-            tracing::warn!(path = %path.display(), "ignoring the clean-shutdown marker of an earlier run");
-            return Ok(None);
-        }
-        Ok(parse_clean_shutdown_marker(&contents).filter(|_| !self.distrusts_cache && !self.has_lost_checkpoint))
-    }
-
-    /// Marks a clean shutdown, after syncing the journaled segments and removing the journal. The next start then skips
-    /// recovery, so call it only after [`Log::close`] has succeeded for every log of the directory and the checkpoints
-    /// are written.
-    pub fn write_clean_shutdown_marker(&self, broker_epoch: BrokerEpoch) -> Result<(), StorageError> {
-        self.journal.close()?;
-        if self.journal.journal_dir().is_some() {
-            self.exclude_older_releases(false)?;
-        }
-        let path = self.path.join(CLEAN_SHUTDOWN_FILE);
-        let contents = format!("{{\"version\":0,\"brokerEpoch\":{broker_epoch}}}");
-        fs::write_atomically(&path, contents.as_bytes()).at(&path)
-    }
-
-    /// Records whether the broker stops as the leader of a log whose `acks=1` records a follower lacks.
-    pub fn set_unreplicated_tails(&self, has_any: bool) -> Result<(), StorageError> {
-        let path = self.path.join(UNREPLICATED_TAILS_FILE);
-        if has_any { fs::write_atomically(&path, b"") } else { fs::remove_if_present(&path) }.at(&path)
-    }
-
-    /// See [`LogDir::set_unreplicated_tails`].
-    #[must_use]
-    pub fn has_unreplicated_tails(&self) -> bool {
-        fs::metadata(self.path.join(UNREPLICATED_TAILS_FILE)).is_ok()
-    }
-
-    /// Records that a write or flush has failed. The next process must not trust the page cache, which may hold pages
-    /// that never reached the disk.
-    pub fn mark_failed(&self) {
-        // A disk that rejects this write will also reject the writes of the next start.
-        let _ = block_in_place(|| fs::write(self.path.join(FAILED_FILE), b""));
     }
 
     /// Takes the partitions that were being moved to this directory when the last run ended. Loading has removed their
@@ -428,13 +370,4 @@ pub(crate) fn read_meta_properties(directory: &Path) -> Result<Option<MetaProper
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error).at(&path),
     }
-}
-
-/// A marker that cannot be read counts as none.
-pub(crate) fn parse_clean_shutdown_marker(contents: &[u8]) -> Option<BrokerEpoch> {
-    let marker: serde_json::Value = vltava_json::from_slice(contents).ok()?;
-    if marker.get("version")?.as_i64()? != 0 {
-        return None;
-    }
-    marker.get("brokerEpoch")?.as_i64().map(BrokerEpoch)
 }

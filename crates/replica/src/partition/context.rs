@@ -3,7 +3,7 @@
 //! The lease is the broker's own view of its session with the controller. After it ends, the controller may fence the
 //! broker and elect other leaders, so its leaders need the promises of their followers (`authority`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -12,11 +12,11 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 use tokio::time::Instant;
-use vltava_metadata::LogPosition;
 use vltava_replication::{HeldPromises, IsolatedBroker};
-use vltava_types::{BrokerId, LeaderEpoch, Offset, TopicPartition, mutation};
+use vltava_types::{BrokerId, Offset, TopicPartition, mutation};
 
 use super::authority::GivenPromises;
+use super::reports::Reports;
 use super::{Partition, RemoteReader};
 use crate::cluster_clock::ClusterClock;
 use crate::follower_links::FollowerLinks;
@@ -58,16 +58,7 @@ pub struct PartitionContext {
     pub started: Instant,
     /// Notified when a replica or a disk goes offline or comes back, so that a heartbeat reports it soon.
     pub offline_changed: Arc<Notify>,
-    /// The replicas that refuse to truncate for the leader of this epoch, until the controller has acted on it.
-    pub(crate) refusals: Mutex<BTreeMap<TopicPartition, LeaderEpoch>>,
-    /// The replicas that have committed records alone, until the controller has recorded it.
-    pub(crate) sole_copies: Mutex<BTreeSet<TopicPartition>>,
-    /// The followers that are overruled or have a fork point, and whose log matches that of the leader of this epoch.
-    pub(crate) matches: Mutex<BTreeMap<TopicPartition, LeaderEpoch>>,
-    /// Each partition's last DeleteRecords, until the controller has recorded it.
-    pub(crate) deletions: Mutex<BTreeMap<TopicPartition, (LeaderEpoch, LogPosition)>>,
-    /// The fork points that the leaders of these epochs report, until the controller has recorded them.
-    pub(crate) fork_points: Mutex<BTreeMap<TopicPartition, (LeaderEpoch, LogPosition)>>,
+    pub(crate) reports: Reports,
     /// What the heartbeats of a controlled shutdown report.
     pub(crate) successors: Mutex<Vec<(TopicPartition, BrokerId)>>,
     /// This broker's ISR changes that the controller accepted.
@@ -97,11 +88,7 @@ impl PartitionContext {
             given_promises: GivenPromises::default(),
             started: Instant::now(),
             offline_changed: Arc::default(),
-            refusals: Mutex::default(),
-            sole_copies: Mutex::default(),
-            deletions: Mutex::default(),
-            fork_points: Mutex::default(),
-            matches: Mutex::default(),
+            reports: Reports::default(),
             successors: Mutex::default(),
             isr_shrinks: AtomicU64::new(0),
             isr_expansions: AtomicU64::new(0),

@@ -1,14 +1,16 @@
 //! Keeps one replica's damage from spreading: reports this log to elections, and guards its records against a leader
-//! that lacks them (ADR 20).
+//! that lacks them (ADR 20). [`vltava_replication::integrity`] makes the decisions.
 
 use std::ops::Range;
 
 use vltava_host::task::block_in_place;
 use vltava_metadata::controller::{LogEnd, LogHistory};
-use vltava_replication::{Discard, DiscardPolicy, FirstRecords, FollowerAction, LogOffsets, Succession};
+use vltava_replication::integrity::{LogView, Loss, ReplicaIntegrity};
+use vltava_replication::{Discard, DiscardPolicy, FirstRecords, FollowerAction, LogOffsets};
 use vltava_storage::{Log, SetAsideReason, StorageError};
 use vltava_types::{LeaderEpoch, Offset};
 
+use super::reports::Report;
 use super::role::current_epoch;
 use super::{CorruptionResponse, LeaderUpdateError, Partition, ReplicaOffline, Role, State, Tier};
 
@@ -24,7 +26,7 @@ impl Partition {
         let (log_end_offset, high_watermark) = (log.log_end_offset(), state.role.offsets().high_watermark);
         // Read under the partition lock. A reset sets the mark under that lock before it empties the log.
         let log_dir = &self.disk.read().log_dir;
-        let is_whole = !log_dir.is_possibly_incomplete(&self.name);
+        let is_complete = !log_dir.is_possibly_incomplete(&self.name);
         // Not the latest epoch in the cache, whose leader may have written nothing.
         let last_epoch = log.epochs().epoch_of(log_end_offset.plus(-1)).unwrap_or(LeaderEpoch::NONE);
         let written = log.epochs().entries().iter().rev().skip_while(|entry| log_end_offset <= entry.start_offset);
@@ -39,8 +41,8 @@ impl Partition {
             Some(committed_epoch.map_or((LeaderEpoch::NONE, history.deleted_below), |epoch| (epoch, high_watermark)));
         history.missing_below = state.missing_below();
         history.is_original = !log_dir.is_marked_reset(&self.name);
-        history.has_refused = state.refused_in.is_some_and(|epoch| epoch.value() + 1 == leader_epoch.value());
-        Some((LogEnd { partition: self.id, leader_epoch, last_epoch, log_end_offset, is_whole }, history))
+        history.has_refused = state.integrity.has_refused_before(leader_epoch);
+        Some((LogEnd { partition: self.id, leader_epoch, last_epoch, log_end_offset, is_whole: is_complete }, history))
     }
 
     /// Whether the log passes through this epoch at this offset, or starts after it. A deletion proves nothing about a
@@ -64,8 +66,8 @@ impl Partition {
     }
 
     /// Makes the replica set aside whatever it removes, until it leads or matches a leader.
-    pub(crate) fn distrust_log(&self) {
-        self.state.lock().may_be_of_other_history = true;
+    pub(crate) fn on_other_history(&self) {
+        self.state.lock().integrity.on_other_history();
     }
 
     /// Call this before the same image's tier and role are set.
@@ -76,19 +78,21 @@ impl Partition {
     /// Whether a follower may lack `acks=1` records of this run or the last. Call it while the broker stops.
     pub(crate) fn has_unreplicated_tail(&self) -> bool {
         let state = &mut *self.state.lock();
-        let offsets = state.role.offsets();
-        if let Role::Leader(leader) = &mut state.role
-            && leader.on_stopping() != Succession::Any
-        {
-            return true;
+        if let Role::Leader(leader) = &mut state.role {
+            // From now on it acknowledges only committed records.
+            leader.on_stopping();
         }
-        let first_uncommitted = state.log.as_ref().and_then(|log| log.epochs().epoch_of(offsets.high_watermark));
-        offsets.high_watermark < offsets.log_end_offset
-            && first_uncommitted.is_some_and(|epoch| Some(epoch) <= state.stopped_in)
+        state.integrity.has_unreplicated_tail(state.role.offsets().high_watermark)
+    }
+
+    /// [`reason_to_keep`] for the log that was taken from this replica.
+    pub(crate) fn reason_to_keep(&self, log: &Log) -> Option<SetAsideReason> {
+        let state = self.state.lock();
+        reason_to_keep(&state.integrity, &state.view(log))
     }
 
     /// Executes an action that a leader's update has caused, unless that could destroy committed records.
-    pub(super) fn obey(
+    pub(super) fn execute_if_allowed(
         &self,
         state: &mut State,
         action: FollowerAction,
@@ -106,11 +110,7 @@ impl Partition {
         leader_high_watermark: Offset,
     ) -> Result<(), LeaderUpdateError> {
         let log = state.log.as_ref().ok_or(ReplicaOffline)?;
-        let mut policy = state.discard_policy;
-        // The image may not show the match yet.
-        policy.fork_point.take_if(|_| Some(policy.unverified_epoch.min(current_epoch(state))) <= state.matched_in);
-        let discard = policy.check(action, leader_high_watermark, state.role.offsets(), log.epochs());
-        let discard = state.keep_acknowledged_tail(action, discard);
+        let discard = state.integrity.check(action, current_epoch(state), leader_high_watermark, &state.view(log));
         self.prepare_discard(state, discard)
     }
 
@@ -120,26 +120,43 @@ impl Partition {
             Discard::Allowed => Ok(()),
             Discard::Postponed => Err(LeaderUpdateError::ForkPointUnknown),
             Discard::AfterSettingAside(offsets) => {
-                self.context.refusals.lock().remove(&self.id);
-                Ok(self.set_aside_diverged(state.log.as_ref().ok_or(ReplicaOffline)?, offsets)?)
+                self.context.reports.withdraw_refusal(self.id);
+                let log = state.log.as_ref().ok_or(ReplicaOffline)?;
+                Ok(match state.integrity.loss(offsets.start, &state.view(log)) {
+                    Some(loss) => self.set_aside_diverged(log, offsets, loss),
+                    None => self.set_aside_uncommitted(log, offsets),
+                }?)
             }
             Discard::Refused => {
                 let leader_epoch = current_epoch(state);
-                if state.refused_in.replace(leader_epoch) != Some(leader_epoch) {
-                    self.context.refusals.lock().insert(self.id, leader_epoch);
-                    self.context.offline_changed.notify_one();
+                if state.integrity.on_refused(leader_epoch) {
+                    self.report(Report::Refusal(leader_epoch));
                 }
                 Err(LeaderUpdateError::LeaderLacksRecords)
             }
         }
     }
 
-    pub(super) fn set_aside_diverged(&self, log: &Log, offsets: Range<Offset>) -> Result<(), StorageError> {
+    pub(super) fn set_aside_diverged(
+        &self,
+        log: &Log,
+        offsets: Range<Offset>,
+        cause: Loss,
+    ) -> Result<(), StorageError> {
         self.set_aside(log, offsets.clone(), SetAsideReason::Diverged)?;
         tracing::error!(
             name: "has-own-check",
-            partition = %self.name, from = %offsets.start, end = %offsets.end,
+            partition = %self.name, from = %offsets.start, end = %offsets.end, %cause,
             "set aside records that the leader lacks and that may have been acknowledged; see `vltava set-aside list`"
+        );
+        Ok(())
+    }
+
+    fn set_aside_uncommitted(&self, log: &Log, offsets: Range<Offset>) -> Result<(), StorageError> {
+        self.set_aside(log, offsets.clone(), SetAsideReason::Uncommitted)?;
+        tracing::info!(
+            partition = %self.name, from = %offsets.start, end = %offsets.end,
+            "set aside records above the high watermark that the leader lacks"
         );
         Ok(())
     }
@@ -155,12 +172,17 @@ impl Partition {
         kept.map(drop).inspect_err(|error| disk.on_error(error))
     }
 
+    /// Tells the controller with the next heartbeat, which is sent at once.
+    pub(super) fn report(&self, report: Report) {
+        self.context.reports.add(self.id, report);
+        self.context.offline_changed.notify_one();
+    }
+
     /// Tells the controller that the log matches the leader's again. It then counts in elections, and has no fork point.
     pub(super) fn report_match(&self, state: &mut State) {
-        let (epoch, policy) = (current_epoch(state), &state.discard_policy);
-        if (policy.is_overruled || policy.fork_point.is_some()) && state.matched_in.replace(epoch) != Some(epoch) {
-            self.context.matches.lock().insert(self.id, epoch);
-            self.context.offline_changed.notify_one();
+        let epoch = current_epoch(state);
+        if state.integrity.on_matched(epoch, &state.discard_policy) {
+            self.report(Report::Match(epoch));
         }
     }
 
@@ -168,18 +190,16 @@ impl Partition {
     pub(super) fn report_if_sole_copy(&self, state: &mut State) {
         if let Role::Leader(leader) = &state.role
             && leader.has_committed_alone()
-            && state.sole_copy_in.replace(leader.partition_epoch()) != Some(leader.partition_epoch())
+            && state.integrity.on_committed_alone(leader.partition_epoch())
         {
-            self.context.sole_copies.lock().insert(self.id);
-            self.context.offline_changed.notify_one();
+            self.report(Report::SoleCopy);
         }
     }
 
     /// Tells the controller of a DeleteRecords. It already knows where a tiered partition starts.
     pub(super) fn report_deletion(&self, state: &State, last_epoch: LeaderEpoch, end: Offset) {
         if state.tier.is_none() {
-            self.context.deletions.lock().insert(self.id, (current_epoch(state), (last_epoch, end)));
-            self.context.offline_changed.notify_one();
+            self.report(Report::Deletion(current_epoch(state), (last_epoch, end)));
         }
     }
 
@@ -191,8 +211,7 @@ impl Partition {
         let uploaded_epoch = state.remote_log().and_then(|remote| remote.epoch_of(offsets.log_start_offset.plus(-1)));
         let start_epoch = uploaded_epoch.or(log.start_epoch());
         if let Some(position) = state.discard_policy.fork_point_to_report(offsets, log.epochs(), start_epoch) {
-            self.context.fork_points.lock().insert(self.id, (leader_epoch, position));
-            self.context.offline_changed.notify_one();
+            self.report(Report::ForkPoint(leader_epoch, position));
         }
     }
 
@@ -200,7 +219,7 @@ impl Partition {
     pub(super) fn repeat_deletion(&self, state: &mut State) -> LogOffsets {
         let mut offsets = state.role.offsets();
         if let (None, Some(log)) = (&state.tier, &mut state.log)
-            && let Some(start) = state.discard_policy.forgotten_deletion(offsets, log.epochs())
+            && let Some(start) = state.discard_policy.deletion_to_repeat(offsets, log.epochs())
             && log.advance_log_start_offset(start).is_ok()
         {
             tracing::info!(partition = %self.name, %start, "restored the log start offset from the metadata");
@@ -240,35 +259,15 @@ impl Partition {
     }
 }
 
-impl State {
-    /// Extends `discard` to the tail that `action` removes, if this replica may have acknowledged some of it with acks=1
-    /// before a handover, or in another history.
-    pub(super) fn keep_acknowledged_tail(&self, action: FollowerAction, discard: Discard) -> Discard {
-        let Some(log) = &self.log else { return discard };
-        let LogOffsets { log_start_offset, high_watermark, log_end_offset, .. } = self.role.offsets();
-        let shared_below = if self.may_be_of_other_history { log_start_offset } else { high_watermark };
-        let from = match action {
-            FollowerAction::TruncateTo(offset) => offset.max(log.log_start_offset()),
-            FollowerAction::RestartAt(_) => shared_below,
-            // The logs share no offset, so they have not been compared.
-            FollowerAction::AdvanceLogStart(offset) if log_end_offset <= offset => shared_below,
-            _ => return discard,
-        };
-        if log_end_offset <= from || !(self.may_be_of_other_history || self.has_acknowledged_alone(from)) {
-            return discard;
-        }
-        match discard {
-            Discard::Allowed => Discard::AfterSettingAside(from..log.log_end_offset()),
-            Discard::AfterSettingAside(kept) => Discard::AfterSettingAside(kept.start.min(from)..log.log_end_offset()),
-            Discard::Refused | Discard::Postponed => discard,
-        }
-    }
+/// Why the log of a replica that a reassignment has removed must be set aside. `None` if it may be deleted.
+pub(crate) fn reason_to_keep(integrity: &ReplicaIntegrity, log: &LogView<'_>) -> Option<SetAsideReason> {
+    let from = log.policy.kept_after_removal(log.offsets.log_start_offset..log.offsets.log_end_offset, log.epochs)?;
+    Some(integrity.loss(from, log).map_or(SetAsideReason::Uncommitted, |_| SetAsideReason::Diverged))
+}
 
-    /// Whether this replica may have acknowledged the record at `offset` with acks=1 before a handover.
-    pub(super) fn has_acknowledged_alone(&self, offset: Offset) -> bool {
-        let epoch = self.log.as_ref().and_then(|log| log.epochs().epoch_of(offset));
-        let is_kept = |epoch| epoch < self.discard_policy.handover_epoch || Some(epoch) <= self.stopped_in;
-        offset < self.acknowledged_alone_below && epoch.is_some_and(is_kept)
+impl State {
+    pub(super) fn view<'a>(&self, log: &'a Log) -> LogView<'a> {
+        LogView::new(self.role.offsets(), log.epochs(), self.discard_policy, self.config.replication.durability)
     }
 
     fn missing_below(&self) -> Offset {

@@ -144,9 +144,7 @@ impl Partition {
             return false;
         }
         let Some(log) = &state.log else { return false };
-        let offsets = log.log_start_offset()..log.log_end_offset();
-        let discard = state.discard_policy.check_uncompared(high_watermark, offsets, log.epochs());
-        let discard = state.keep_acknowledged_tail(FollowerAction::RestartAt(Offset(0)), discard);
+        let discard = state.integrity.check_reset(high_watermark, &state.view(log));
         let kept = self.prepare_discard(&mut state, discard);
         let is_reset = kept.is_ok() && self.execute(&mut state, FollowerAction::RestartAt(Offset(0))).is_ok();
         if is_reset {
@@ -201,8 +199,6 @@ impl Partition {
             self.append_as_follower(&mut state, leader_epoch, records, &first, high_watermark)?;
         }
         self.apply_leader_offsets(&mut state, leader_epoch, high_watermark, log_start_offset)?;
-        // The leader has accepted the subscription, so it knows what this log holds.
-        state.may_be_of_other_history = false;
         self.accept_log_start(&mut state);
         self.report_match(&mut state);
         if self.transition(Event::LeaderResponded) {
@@ -230,7 +226,7 @@ impl Partition {
             partition = %self.name, epoch = %diverging.epoch, end_offset = %diverging.end_offset, ?action,
             "the log diverges from the leader's log"
         );
-        self.obey(&mut state, action, high_watermark)
+        self.execute_if_allowed(&mut state, action, high_watermark)
     }
 
     /// Sets the last epoch aside, because the leader has another batch at the end of this log. The caller must then
@@ -250,8 +246,8 @@ impl Partition {
         let (follower, log) = following_with_log(&state)?;
         let action = follower.on_other_batch(leader_epoch, log.epochs())?;
         tracing::warn!(partition = %self.name, ?action, "the leader has other records in this log's last epoch");
-        state.may_be_of_other_history = true;
-        self.obey(&mut state, action, high_watermark)
+        state.integrity.on_other_history();
+        self.execute_if_allowed(&mut state, action, high_watermark)
     }
 
     /// Truncates or resets a log whose end is out of the leader's range. The caller must then subscribe again.
@@ -269,7 +265,7 @@ impl Partition {
             partition = %self.name, %log_start_offset, %log_end_offset, ?action,
             "the log end is out of the leader's range"
         );
-        self.obey(&mut state, action, high_watermark)
+        self.execute_if_allowed(&mut state, action, high_watermark)
     }
 
     fn apply_leader_offsets(
@@ -304,7 +300,7 @@ impl Partition {
         }
         let (follower, log) = following_with_log(state)?;
         if let Some(truncation) = follower.truncation_for_older_epoch(first.partition_leader_epoch, log.epochs()) {
-            self.obey(state, truncation, high_watermark)?;
+            self.execute_if_allowed(state, truncation, high_watermark)?;
             return Err(LeaderUpdateError::Older);
         }
         if !self.disk.read().room.admits(Writer::Follower, records.len()) {
@@ -366,7 +362,7 @@ impl Partition {
         if matches!(action, FollowerAction::RestartAt(_)) {
             state.resets += 1;
         }
-        state.acknowledged_alone_below = state.acknowledged_alone_below.min(state.role.offsets().log_end_offset);
+        state.integrity.on_truncated(state.role.offsets().log_end_offset);
         if !matches!(action, FollowerAction::Append) {
             self.wake_waiters(state);
         }

@@ -5,10 +5,12 @@
 
 use vltava_host::task::block_in_place;
 use vltava_metadata::is_later_epoch;
+use vltava_replication::integrity::Loss;
 use vltava_replication::{FollowerAction, FollowerState};
 use vltava_storage::Log;
 use vltava_types::{LeaderEpoch, Offset};
 
+use super::reports::Report;
 use super::role::current_epoch;
 use super::{CorruptionResponse, LeaderUpdateError, Partition, Role, State};
 
@@ -28,8 +30,7 @@ impl Partition {
             self.change_role(&mut state, Role::Follower(follower));
         }
         if has_leader {
-            self.context.refusals.lock().insert(self.id, current);
-            self.context.offline_changed.notify_one();
+            self.report(Report::Refusal(current));
         }
         true
     }
@@ -57,7 +58,7 @@ impl Partition {
         let Some(first_later) = first_offset_after(log, current) else { return Ok(()) };
         let is_foreign = state.discard_policy.is_overruled && was_written_later(log, current);
         let from = if is_foreign { log.log_start_offset() } else { first_later };
-        self.set_aside_diverged(log, from..log.log_end_offset())?;
+        self.set_aside_diverged(log, from..log.log_end_offset(), Loss::OtherHistory)?;
         if is_foreign || has_several_batches(log, from) == Some(true) {
             self.mark_possibly_incomplete()?;
             self.execute(state, FollowerAction::TruncateTo(from))?;

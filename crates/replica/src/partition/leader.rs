@@ -609,7 +609,7 @@ impl Partition {
             if acknowledged < end_offset {
                 return ControlFlow::Continue(());
             }
-            state.acknowledged_alone_below = state.acknowledged_alone_below.max(end_offset);
+            state.integrity.on_acknowledged_alone(end_offset);
             return ControlFlow::Break(Ok(()));
         }
         match leader.ack_state(end_offset) {

@@ -60,7 +60,7 @@ impl Partition {
                 if matches!(role, Role::Follower(_)) {
                     state.leader_since_epoch = leader_epoch;
                 }
-                state.may_be_of_other_history = false;
+                state.integrity.on_elected();
                 self.repair_last_epoch(&mut state, leader_epoch);
                 if self.continue_remote_log(&mut state, leader_epoch).is_err() {
                     return;

@@ -17,6 +17,7 @@ use vltava_metadata::configs::TopicConfig;
 use vltava_metadata::controller::remote::RemoteLeader;
 use vltava_metadata::remote::{Generation, RemoteLog};
 use vltava_peer::replica::UpdateKind;
+use vltava_replication::integrity::Loss;
 use vltava_replication::{EpochCache, EpochEntry, FollowerAction, FollowerState, FollowerSubscription, ProducerStates};
 use vltava_storage::{
     AbortedTransaction, Log, LogReader, ReadLimits, SegmentInfo, StorageError, decode_producers, encode_producers,
@@ -260,12 +261,15 @@ impl Partition {
             ReplicaOffline
         };
         // Below the start of the remote log, epochs cannot show a divergence.
-        let tail = Some(state.role.offsets().high_watermark).filter(|from| state.has_acknowledged_alone(*from));
+        let tail = Some(state.role.offsets().high_watermark)
+            .filter(|from| state.integrity.may_have_acknowledged_alone(*from, &state.view(log)));
         let abandoned_from = state.abandoned_from().into_iter().chain(tail).min();
         let abandoned_from = abandoned_from.filter(|from| *from < remote.start_offset());
         if (offset <= log_end_offset && !diverges) || mutation::is_off("remote-continue") {
             let uncompared = abandoned_from.filter(|_| last_epoch.is_none());
-            return uncompared.map_or(Ok(()), |from| self.set_aside_diverged(log, from..offset).map_err(go_offline));
+            return uncompared.map_or(Ok(()), |from| {
+                self.set_aside_diverged(log, from..offset, Loss::RemoteLog).map_err(go_offline)
+            });
         }
         if state.restored_in.is_none_or(|epoch| epoch < leader_epoch) {
             tracing::warn!(partition = %self.name, %log_end_offset, %offset, "the new leader lacks uploaded records, and continues after them");
@@ -273,8 +277,9 @@ impl Partition {
         let uploaded = remote.epochs().iter().map(|&(epoch, start_offset)| EpochEntry { epoch, start_offset });
         let shared = remote.start_offset()..offset.min(log_end_offset);
         let diverges_at = log.epochs().first_difference(&EpochCache::from_entries(uploaded), shared);
-        let kept =
-            abandoned_from.or(diverges_at).map_or(Ok(()), |from| self.set_aside_diverged(log, from..log_end_offset));
+        let kept = abandoned_from
+            .or(diverges_at)
+            .map_or(Ok(()), |from| self.set_aside_diverged(log, from..log_end_offset, Loss::RemoteLog));
         let follower = FollowerState::new(self.context.node_id, None, leader_epoch, state.role.offsets());
         self.change_role(state, Role::Follower(follower));
         state.leader_since_epoch = leader_epoch;

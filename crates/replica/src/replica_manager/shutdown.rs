@@ -127,7 +127,7 @@ impl LogCloser {
         self.steps.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Without a controlled shutdown, no controller knows that a successor may lack this broker's `acks=1` records.
+    /// The next run cannot tell otherwise that a successor may lack records which this one acknowledged with `acks=1`.
     fn mark_unreplicated_tails(&self) {
         let mut partitions = self.partitions.all();
         partitions.retain(|partition| partition.has_unreplicated_tail());
@@ -151,8 +151,9 @@ impl LogCloser {
         let index_of = |log_dir: &Arc<LogDir>| {
             disks.iter().position(|disk| Arc::ptr_eq(&disk.log_dir, log_dir)).expect("every log is on one of the disks")
         };
-        for LoadedLog { partition, log, recovery, log_dir, .. } in self.opener.close().into_values() {
-            let is_intact = recovery.lost_below.is_none() && recovery.hole_from.is_none();
+        for loaded in self.opener.close().into_values() {
+            let is_intact = loaded.verdict().corrupt.is_none();
+            let LoadedLog { partition, log, log_dir, .. } = loaded;
             directories[index_of(&log_dir)].kept.push(KeptLog { partition, log, is_intact });
         }
         for unwanted in self.remover.take_all() {

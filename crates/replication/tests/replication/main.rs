@@ -1,5 +1,6 @@
 //! The leader and follower states through the public API.
 
 mod impaired;
+mod integrity;
 mod interleavings;
 mod rules;

@@ -65,7 +65,7 @@ impl LogDir {
     /// Durable on return.
     pub fn write_hosted_topics(&self, hosted: &HostedTopics) -> Result<(), StorageError> {
         // The old record is the only other evidence.
-        self.write_distrust()?;
+        self.write_other_history()?;
         let change = hosted.last_change.map(|(id, offset)| format!(" {id} {}", offset.0)).unwrap_or_default();
         let topics: String = hosted.topics.iter().map(|id| hosted.line_of(*id)).collect();
         checked_file::write(&self.path.join(FILE_NAME), &format!("{}{change}\n{topics}", hosted.offset.0))

@@ -1,9 +1,7 @@
 //! Tracks the logs that may be missing records which this replica acknowledged.
 //!
-//! When every in-sync replica has had an unclean shutdown, the controller elects one with a complete log at once.
-//! Without one it must wait for all of them and compare their logs (see docs/reference/durability.md). Reporting a log as
-//! complete by mistake can therefore lose committed records. The opposite mistake only delays an election, so every
-//! unclear case counts as possibly incomplete.
+//! When every in-sync replica has had an unclean shutdown, a complete log shortens the wait for an election (see
+//! docs/reference/durability.md). [`LoadedLog::verdict`] decides which logs are not, and this module records that.
 //!
 //! In `flush` mode a replica acknowledges only records that are on disk, so its log is complete unless recovery
 //! truncated it. A later start can see neither an earlier truncation nor the earlier durability mode. Three files
@@ -22,8 +20,7 @@
 //!
 //! 1. Remove the flushed marker, durably. The clean-shutdown marker is already gone.
 //! 2. Replay the journal, recover the logs and flush them.
-//! 3. Mark every log that recovery truncated, found corrupt, could not open or did not find. Mark all logs if the last
-//!    run left neither a clean-shutdown marker nor a flushed marker with an intact journal and readable checkpoints.
+//! 3. Mark every log that is possibly incomplete by its verdict, could not be opened, or was not found.
 //! 4. Write the flushed marker.
 //!
 //! A crash after step 1 and before step 4 leaves no marker, so the next start marks every log. That covers a truncation
@@ -34,54 +31,62 @@
 //!
 //! If the disk is too full to write a mark, the marks and the flushed marker are both removed. That needs no free
 //! space, and makes this run and the next start treat every log as possibly incomplete.
-//!
-//! This module cannot detect flushed data that a disk loses without a trace.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use vltava_host::fs;
 use vltava_host::task::block_in_place;
+use vltava_replication::integrity::{History, LastRun};
 use vltava_types::Offset;
 
+use super::markers::{FLUSHED_MARKER_FILE, REPLACED_METADATA_FILE, START_ID_FILE, exists, mark_metadata_replaced};
 use super::{Entry, LoadFailure, LoadedLog, LogDir};
 use crate::error::AtPath;
-use crate::{PartitionName, RecoveryReport, StorageError};
+use crate::{PartitionName, StorageError};
 
-/// The marks, in the format of an offset checkpoint. The "offset" of a partition is the kind of its mark:
+/// The marks have the format of an offset checkpoint. The "offset" of a partition is the kind of its mark:
 /// - 0: the log may be missing acknowledged records.
 /// - [`RESET`]: in addition, the log was reset or may have missed tombstones.
-pub(crate) const INCOMPLETE_MARKS_FILE: &str = "vltava-doubtful-replicas";
 const RESET: Offset = Offset(1);
-pub(crate) const FLUSHED_MARKER_FILE: &str = "vltava-flushed";
-/// Exists from a replacement or a rollback of the metadata log until no mark is left.
-const REPLACED_METADATA_FILE: &str = "vltava-replaced-metadata";
-pub(super) const START_ID_FILE: &str = "vltava-last-start";
 
 impl LogDir {
     /// Whether the log may be missing records that this replica acknowledged.
     #[must_use]
     pub fn is_possibly_incomplete(&self, partition: &PartitionName) -> bool {
-        self.are_all_incomplete.load(Ordering::Acquire) || self.incomplete_marks.get(partition).is_some()
+        self.facts().lacks_marks || self.incomplete_marks.get(partition).is_some()
     }
 
     /// Whether the replica has not been in sync since the metadata log was replaced or rolled back.
     #[must_use]
     pub fn may_be_of_other_history(&self, partition: &PartitionName) -> bool {
-        self.has_unwritten_distrust.load(Ordering::Acquire)
-            || (self.is_possibly_incomplete(partition) && fs::metadata(self.path.join(REPLACED_METADATA_FILE)).is_ok())
+        self.is_other_history_unwritten.load(Ordering::Acquire)
+            || (self.is_possibly_incomplete(partition) && exists(&self.path, REPLACED_METADATA_FILE))
+    }
+
+    /// What the marker files say about a log that is being opened.
+    #[must_use]
+    pub fn last_run(&self, partition: &PartitionName) -> LastRun {
+        let mut last_run = *self.last_run.lock();
+        last_run.has_unreplicated_tails = self.has_unreplicated_tails();
+        last_run.history = match last_run.history {
+            _ if !self.may_be_of_other_history(partition) => History::Current,
+            History::Imported => History::Imported,
+            _ => History::Other,
+        };
+        last_run
     }
 
     /// Marks every log as possibly incomplete, and as possibly of another history. Durable on return. After an error it
     /// holds in memory.
-    pub fn distrust_logs(&self) -> Result<(), StorageError> {
-        self.has_unwritten_distrust.store(true, Ordering::Release);
-        self.write_distrust()
+    pub fn mark_other_history(&self) -> Result<(), StorageError> {
+        self.last_run.lock().history = History::Other;
+        self.is_other_history_unwritten.store(true, Ordering::Release);
+        self.write_other_history()
     }
 
-    pub(super) fn write_distrust(&self) -> Result<(), StorageError> {
-        if !self.has_unwritten_distrust.load(Ordering::Acquire) {
+    pub(super) fn write_other_history(&self) -> Result<(), StorageError> {
+        if !self.is_other_history_unwritten.load(Ordering::Acquire) {
             return Ok(());
         }
         let mut marks = vec![];
@@ -95,7 +100,7 @@ impl LogDir {
             self.incomplete_marks.update(marks)?;
             mark_metadata_replaced(&self.path)?;
         }
-        self.has_unwritten_distrust.store(false, Ordering::Release);
+        self.is_other_history_unwritten.store(false, Ordering::Release);
         Ok(())
     }
 
@@ -137,7 +142,7 @@ impl LogDir {
     /// The fallback for a full disk: treats all logs as possibly incomplete. Removes the marks and the flushed marker,
     /// which needs no free space, so that the next start does the same.
     fn treat_all_as_incomplete(&self) -> Result<(), StorageError> {
-        self.are_all_incomplete.store(true, Ordering::Release);
+        self.facts.lock().lacks_marks = true;
         self.incomplete_marks.remove_file_and_keep_in_memory()?;
         *self.has_flushed_marker.lock() = false;
         remove_marker_durably(self)
@@ -174,44 +179,36 @@ impl LogDir {
     /// `may_lack_deletions`, the logs are marked as reset: a directory that is still missing may hold a newer copy,
     /// with tombstones that the copy here has missed.
     pub(crate) fn assume_logs_are_stale(&self, may_lack_deletions: bool) {
-        self.may_be_stale.store(true, Ordering::Release);
-        self.are_all_incomplete.fetch_or(may_lack_deletions, Ordering::AcqRel);
+        let mut facts = self.facts.lock();
+        facts.may_be_stale = true;
+        facts.lacks_marks |= may_lack_deletions;
     }
 
-    /// Step 1 of loading. Removes the flushed marker and returns whether it existed. The removal is durable on return,
+    /// Step 1 of loading. Removes the flushed marker and notes whether it existed. The removal is durable on return,
     /// so after a crash during loading the next start marks every log.
-    pub(super) fn take_flushed_marker(&self) -> Result<bool, StorageError> {
-        let had_flushed_marker = fs::metadata(self.path.join(FLUSHED_MARKER_FILE)).is_ok();
-        if had_flushed_marker {
+    pub(super) fn take_flushed_marker(&self) -> Result<(), StorageError> {
+        let has_flushed_marker = exists(&self.path, FLUSHED_MARKER_FILE);
+        self.facts.lock().has_flushed_marker = has_flushed_marker;
+        if has_flushed_marker {
             remove_marker_durably(self)?;
         }
-        if !self.may_be_stale.load(Ordering::Acquire) && !self.are_all_incomplete.load(Ordering::Acquire) {
+        let facts = self.facts();
+        if !facts.may_be_stale && !facts.lacks_marks {
             // Written now, so that a power loss during loading does not make this directory look as if it had missed a
             // start.
             self.write_start_id()?;
         }
-        Ok(had_flushed_marker)
+        Ok(())
     }
 
-    /// Steps 3 and 4 of loading: writes the marks, then the flushed marker. `was_flushed` says that every acknowledged
-    /// record was on disk when the last run ended.
-    pub(super) fn record_recovery(
-        &self,
-        loaded: &[LoadedLog],
-        failures: &[LoadFailure],
-        was_flushed: bool,
-    ) -> Result<(), StorageError> {
-        let are_all_incomplete = self.are_all_incomplete.load(Ordering::Acquire);
-        let is_trusted = was_flushed && !are_all_incomplete && !self.may_be_stale.load(Ordering::Acquire);
-        let has_lost_data = |log: &LoadedLog| {
-            let RecoveryReport { bytes_cut, lost_below, hole_from, .. } = &log.recovery;
-            *bytes_cut > 0 || lost_below.is_some() || hole_from.is_some()
-        };
-        let suspect = loaded.iter().filter(|log| !is_trusted || has_lost_data(log)).map(|log| log.partition.clone());
+    /// Steps 3 and 4 of loading: writes the marks, then the flushed marker.
+    pub(super) fn record_recovery(&self, loaded: &[LoadedLog], failures: &[LoadFailure]) -> Result<(), StorageError> {
+        let suspect = loaded.iter().filter(|log| log.verdict().possibly_incomplete.is_some());
+        let suspect = suspect.map(|log| log.partition.clone());
         let missing = failures.iter().map(|failure| failure.partition.clone()).chain(self.lost_partitions());
         // A log that is stale, or whose mark was lost, may have missed tombstones. It is treated like a log that was
         // reset.
-        let min_kind = if are_all_incomplete { RESET } else { Offset(0) };
+        let min_kind = if self.facts().lacks_marks { RESET } else { Offset(0) };
         let mark = |partition: PartitionName| {
             let previous_kind = self.incomplete_marks.get(&partition).unwrap_or_default();
             (partition, previous_kind.max(min_kind))
@@ -223,7 +220,7 @@ impl LogDir {
         });
         match written {
             Ok(()) => {
-                self.are_all_incomplete.store(false, Ordering::Release);
+                self.facts.lock().lacks_marks = false;
                 *self.has_flushed_marker.lock() = true;
             }
             Err(error) if error.is_full() => {
@@ -257,9 +254,4 @@ fn remove_marker_durably(log_dir: &LogDir) -> Result<(), StorageError> {
     let path = log_dir.path.join(FLUSHED_MARKER_FILE);
     fs::remove_if_present(&path).at(&path)?;
     log_dir.sync()
-}
-
-pub(crate) fn mark_metadata_replaced(directory: &Path) -> Result<(), StorageError> {
-    let replaced = directory.join(REPLACED_METADATA_FILE);
-    fs::write_atomically(&replaced, b"").at_or_full(&replaced)
 }

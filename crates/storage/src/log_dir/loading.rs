@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use vltava_host::{fs, task};
+use vltava_replication::integrity::{LogFacts, Verdict};
 use vltava_types::{LeaderEpoch, Offset};
 
 use super::relocation::{self, DuplicateLog};
@@ -39,6 +40,17 @@ pub struct LoadedLog {
 }
 
 impl LoadedLog {
+    /// How far the log can be trusted.
+    #[must_use]
+    pub fn verdict(&self) -> Verdict {
+        let (mut facts, recovery) = (LogFacts::default(), &self.recovery);
+        facts.has_lost_end = recovery.lost_below.is_some();
+        (facts.has_hole, facts.is_hole_known) = (recovery.hole_from.is_some(), recovery.is_hole_known);
+        facts.has_lost_start = self.log.missing_from().is_some();
+        facts.has_torn_tail = recovery.bytes_cut > 0;
+        Verdict::of(self.log_dir.facts(), facts)
+    }
+
     /// The corruption or the gap that recovery found within the log, if any.
     #[must_use]
     pub fn corruption(&self) -> Option<StorageError> {
@@ -78,20 +90,21 @@ impl LogDir {
         clean_shutdown: bool,
         config: impl Fn(&PartitionName) -> Arc<LogConfig> + Send + Sync + 'static,
     ) -> Result<(Vec<LoadedLog>, Vec<LoadFailure>), StorageError> {
+        self.facts.lock().is_clean_shutdown = clean_shutdown;
         let log_dir = Arc::clone(self);
         let found = task::blocking(move || {
             for checkpoint in [&log_dir.log_start_offsets, &log_dir.high_watermarks, &log_dir.cleaned] {
                 checkpoint.renew_limits()?;
             }
-            let had_flushed_marker = log_dir.take_flushed_marker()?;
+            log_dir.take_flushed_marker()?;
             let is_journal_intact = log_dir.journal.replay(clean_shutdown, &log_dir.log_start_offsets)?;
+            log_dir.facts.lock().has_damaged_journal = !is_journal_intact;
             log_dir.exclude_older_releases(log_dir.journal.journal_dir().is_some())?;
             // This syncs the directory, and with it the removal of the journal.
-            Ok((had_flushed_marker && is_journal_intact, log_dir.find_partitions()?))
+            log_dir.find_partitions()
         })
-        .await;
-        let (had_flushed_marker, found) = found?;
-        if self.distrusts_cache {
+        .await?;
+        if self.facts().has_failure_marker {
             tracing::warn!(
                 log_dir = %self.path.display(),
                 "a write or flush failed in this log directory earlier; bypassing the page cache to recover its logs"
@@ -146,11 +159,7 @@ impl LogDir {
         let (mut loaded, mut failures) = task::blocking(move || {
             log_dir.flush_loaded(&mut loaded)?;
             log_dir.remove_failure_marker()?;
-            log_dir.record_recovery(
-                &loaded,
-                &failures,
-                clean_shutdown || (had_flushed_marker && !log_dir.has_lost_checkpoint),
-            )?;
+            log_dir.record_recovery(&loaded, &failures)?;
             Ok::<_, StorageError>((loaded, failures))
         })
         .await?;
@@ -201,7 +210,7 @@ impl LogDir {
 
     /// Removes the failure marker. The logs have been read from the disk again and flushed.
     fn remove_failure_marker(&self) -> Result<(), StorageError> {
-        if self.distrusts_cache {
+        if self.facts().has_failure_marker {
             let path = self.path.join(FAILED_FILE);
             fs::remove_file(&path).at(&path)?;
         }
@@ -252,7 +261,9 @@ impl LogDir {
         let is_known = partition.is_some_and(|partition| self.recovery_points.get(&partition).is_some());
         let entry = Entry::at(path).and_then(|entry| match entry {
             // The failed sync may have been that of a new log, whose topic id is then only in the page cache.
-            Entry::Log(_) if self.distrusts_cache && !is_known => drop_caches(path).and_then(|()| Entry::at(path)),
+            Entry::Log(_) if self.facts().has_failure_marker && !is_known => {
+                drop_caches(path).and_then(|()| Entry::at(path))
+            }
             // Only a completed creation gets a recovery point, so this empty log has lost its topic id.
             Entry::Unfinished(partition) if is_known && has_segment(path) => Ok(Entry::Log(partition)),
             entry => Ok(entry),
@@ -290,7 +301,7 @@ impl LogDir {
             high_watermark,
             clean_shutdown,
             defer_flush: true,
-            distrusts_cache: self.distrusts_cache,
+            distrusts_cache: self.facts().has_failure_marker,
             progress: self.progress.clone(),
             recovery_points: Some(self.recovery_points_of(partition)),
         })?;
@@ -315,11 +326,15 @@ impl LogDir {
         }
         // Records that are appended in place of lost ones have not been compacted.
         self.cleaned.lower(partition, log.log_end_offset())?;
-        // A disk that lost records may also have lost an earlier truncation. The records that reappeared at the end of
-        // the log were never committed, so the checkpointed high watermark is not used.
-        let trusted = if recovery.lost_below.is_some() { Offset(0) } else { high_watermark };
-        let high_watermark = trusted.clamp(log.log_start_offset(), log.log_end_offset());
-        Ok(LoadedLog { partition: partition.clone(), log, recovery, high_watermark, log_dir: Arc::clone(self) })
+        let high_watermark = high_watermark.clamp(log.log_start_offset(), log.log_end_offset());
+        let mut loaded =
+            LoadedLog { partition: partition.clone(), log, recovery, high_watermark, log_dir: Arc::clone(self) };
+        // Such a disk may also have lost an earlier truncation. The records that reappeared at the end of the log were
+        // never committed.
+        if loaded.verdict().outdated.is_some() {
+            loaded.high_watermark = loaded.log.log_start_offset();
+        }
+        Ok(loaded)
     }
 }
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use vltava_host::fs;
 use vltava_types::{LeaderEpoch, TopicId};
 
-use super::incomplete_logs::{FLUSHED_MARKER_FILE, mark_metadata_replaced};
+use super::markers::{FLUSHED_MARKER_FILE, mark_metadata_replaced};
 use super::{CLEAN_SHUTDOWN_FILE, Entry, read_meta_properties};
 use crate::error::{AtPath, none_if_corrupt};
 use crate::file::lock::Lock;
@@ -60,7 +60,7 @@ impl StoppedDirectory {
 
     /// Makes the next start mark every log as possibly incomplete, so that none is elected without a comparison, and as
     /// possibly of another history. Durable on return.
-    pub fn distrust_logs(&self) -> Result<(), StorageError> {
+    pub fn mark_other_history(&self) -> Result<(), StorageError> {
         if !self.logs().is_ok_and(|logs| logs.is_empty()) {
             mark_metadata_replaced(&self.path)?;
         }

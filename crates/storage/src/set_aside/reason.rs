@@ -28,6 +28,9 @@ pub enum SetAsideReason {
     Metadata,
     /// No reason was recorded.
     Unknown,
+    /// Records that the leader lacks, and that nothing shows to have been acknowledged. Releases up to 0.1.4 read this
+    /// as [`SetAsideReason::Unknown`].
+    Uncommitted,
 }
 
 impl SetAsideReason {
@@ -47,6 +50,7 @@ impl SetAsideReason {
             Self::UnreplayedJournal => "unreplayed-journal",
             Self::Metadata => "metadata",
             Self::Unknown => "unknown",
+            Self::Uncommitted => "uncommitted",
         }
     }
 
@@ -64,6 +68,7 @@ impl SetAsideReason {
         Self::UnreplayedJournal,
         Self::Metadata,
         Self::Unknown,
+        Self::Uncommitted,
     ];
 }
 

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use vltava_host::fs;
+use vltava_replication::integrity::History;
 use vltava_storage::{LogDir, LogManager, MetaProperties, PartitionName, StoppedDirectory};
 use vltava_types::{BrokerId, DirectoryId, PartitionIndex, TopicId};
 
@@ -141,10 +142,25 @@ async fn moved_log_inherits_its_mark() {
 #[tokio::test]
 async fn moved_log_may_still_be_of_another_history() {
     let (from, to) = (directory().await, directory().await);
-    StoppedDirectory::lock(from.path()).expect("locked").distrust_logs().expect("written");
+    StoppedDirectory::lock(from.path()).expect("locked").mark_other_history().expect("written");
     let (source, target) = (open(from.path(), false).await, open(to.path(), false).await);
     target.inherit_incomplete_mark(&source, &names()[0]).expect("written");
     assert_eq!(names().map(|name| target.may_be_of_other_history(&name)), [true, false]);
+}
+
+#[tokio::test]
+async fn an_imported_log_is_told_from_one_of_replaced_metadata() {
+    for (has_originals, expected) in [(true, History::Imported), (false, History::Other)] {
+        let directory = directory().await;
+        StoppedDirectory::lock(directory.path()).expect("locked").mark_other_history().expect("written");
+        if has_originals {
+            std::fs::create_dir(directory.path().join("vltava-kafka")).expect("created");
+        }
+        let log_dir = open(directory.path(), false).await;
+        assert_eq!(log_dir.last_run(&names()[0]).history, expected);
+        log_dir.mark_other_history().expect("written");
+        assert_eq!(log_dir.last_run(&names()[0]).history, History::Other);
+    }
 }
 
 /// Opens and loads the directories as a broker does. New directories get ids.

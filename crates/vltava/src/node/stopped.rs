@@ -178,7 +178,7 @@ impl StoppedNode {
         for directory in &self.directories {
             let (path, config) = (directory.path(), &self.config);
             if config.roles.broker && config.log_dirs.iter().any(|log_dir| log_dir == path) {
-                directory.distrust_logs()?;
+                directory.mark_other_history()?;
             }
         }
         Ok(())

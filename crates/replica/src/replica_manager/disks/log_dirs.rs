@@ -42,7 +42,7 @@ pub(crate) struct LogDirs {
     /// A directory that held logs was missing at start-up.
     may_miss_directories: bool,
     /// Every directory's record lists only the directories that are present.
-    has_forgotten_missing: AtomicBool,
+    has_dropped_missing: AtomicBool,
 }
 
 /// Where a new log should go. It goes to a cordoned directory only if it was assigned before all were cordoned.
@@ -69,7 +69,7 @@ impl LogDirs {
             timers,
             disk_failure,
             may_miss_directories,
-            has_forgotten_missing: AtomicBool::new(false),
+            has_dropped_missing: AtomicBool::new(false),
         })
     }
 
@@ -173,14 +173,14 @@ impl LogDirs {
         }
     }
 
-    pub fn has_forgotten_missing_directories(&self) -> bool {
-        self.has_forgotten_missing.load(Ordering::Acquire)
+    pub fn has_dropped_missing_directories(&self) -> bool {
+        self.has_dropped_missing.load(Ordering::Acquire)
     }
 
     /// Removes the missing directories from every directory's record. Every assigned replica must have its log.
-    pub async fn forget_missing_directories(self: &Arc<Self>) {
+    pub async fn drop_missing_directories(self: &Arc<Self>) {
         let is_recorded = self.record_directories(BTreeSet::new()).await;
-        self.has_forgotten_missing.store(is_recorded, Ordering::Release);
+        self.has_dropped_missing.store(is_recorded, Ordering::Release);
     }
 
     /// Records the present directories and `others` in every directory. Returns whether all writes succeeded.

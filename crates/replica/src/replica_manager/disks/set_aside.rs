@@ -143,9 +143,11 @@ impl SetAsideSweeper {
     }
 
     fn redundancy(&self, item: &SetAsideItem, image: &ClusterImage) -> Redundancy {
-        use SetAsideReason::{CorruptLog, DeletedTopic, Duplicate, InterruptedMove, MissingTopicId, Unreadable};
+        use SetAsideReason::{
+            CorruptLog, DeletedTopic, Duplicate, InterruptedMove, MissingTopicId, Uncommitted, Unreadable,
+        };
         let has_local_copy = match item.reason {
-            DeletedTopic => return Redundancy::Replaced,
+            DeletedTopic | Uncommitted => return Redundancy::Replaced,
             Duplicate | InterruptedMove => true,
             CorruptLog | Unreadable | MissingTopicId => false,
             _ => return Redundancy::LastCopy,

@@ -98,7 +98,7 @@ impl ImageApplier {
                 }
             }
             if has_seen_registration {
-                applier.opener.forget_missing_directories_if_all_open().await;
+                applier.opener.drop_missing_directories_if_all_open().await;
                 if applier.remover.is_idle() {
                     applier.opener.recorder().on_settled(&assigned);
                 }

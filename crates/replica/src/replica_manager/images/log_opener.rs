@@ -230,9 +230,9 @@ impl LogOpener {
     }
 
     /// Once every replica has its log, a missing directory can hold nothing that this broker needs.
-    pub async fn forget_missing_directories_if_all_open(&self) {
-        if !self.log_dirs.has_forgotten_missing_directories() && self.partitions.are_all_opened() {
-            self.log_dirs.forget_missing_directories().await;
+    pub async fn drop_missing_directories_if_all_open(&self) {
+        if !self.log_dirs.has_dropped_missing_directories() && self.partitions.are_all_opened() {
+            self.log_dirs.drop_missing_directories().await;
         }
     }
 

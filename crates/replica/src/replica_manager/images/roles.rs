@@ -85,8 +85,8 @@ impl RoleAssigner {
     fn assign_changed(&self, changed: BTreeSet<TopicPartition>, before: &ClusterImage, image: &ClusterImage) {
         let (assigned, unassigned): (BTreeSet<_>, BTreeSet<_>) =
             changed.into_iter().partition(|id| self.broker.assignment(*id, image).is_some());
-        let is_forgotten = before.lineage.last().is_some_and(|change| image.lineage.has_forgotten(change));
-        let is_removal = continues(before.offset, image.offset) && !is_forgotten;
+        let is_rolled_back = before.lineage.last().is_some_and(|change| image.lineage.has_forgotten(change));
+        let is_removal = continues(before.offset, image.offset) && !is_rolled_back;
         let disposal = if is_removal { Disposal::Delete } else { Disposal::SetAside(SetAsideReason::Unassigned) };
         self.stop_replicas(&unassigned, disposal, image);
         self.mark_stale_replicas(&assigned, before, image);
@@ -110,8 +110,8 @@ impl RoleAssigner {
         for partition in partitions {
             self.fetchers.unfollow(partition.id());
             if let Some(log) = partition.take_log() {
-                let disposal =
-                    disposal.sparing_abandoned(&log, &discard_policy(image, partition.id(), self.broker.id()));
+                partition.set_discard_policy(discard_policy(image, partition.id(), self.broker.id()));
+                let disposal = disposal.unless_kept(partition.reason_to_keep(&log));
                 let (partition, disk) = (partition.name().clone(), partition.disk());
                 self.remover.enqueue(UnwantedLog { partition, log, disk, disposal });
             }
@@ -261,6 +261,7 @@ pub(crate) fn discard_policy(image: &ClusterImage, id: TopicPartition, replica: 
     let state = ElectionState::of(image, id);
     let mut policy = DiscardPolicy::default();
     policy.unverified_epoch = state.unverified_epoch;
+    policy.unclean_epoch = ElectionState::has_outages(image).then_some(state.outage.abandoned_epoch);
     policy.missing_below = state.missing_below;
     policy.handover_epoch = state.handover_epoch;
     policy.deleted = state.deleted.map(|(_, position)| position);

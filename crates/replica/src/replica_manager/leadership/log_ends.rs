@@ -72,12 +72,14 @@ impl LogEndReporter {
     /// Waits until the metadata log has the partition's last DeleteRecords. The wait is limited, because the replicas'
     /// checkpoints already have it, and the quorum may be away.
     pub async fn wait_for_deletion(&self, id: TopicPartition) {
-        let Some(deletion) = self.context.deletions.lock().get(&id).copied() else { return };
+        let Some(deletion) = self.context.reports.deletion(id) else { return };
         let limit = DELETION_WAIT.min(self.context.lease_remaining());
         let mut images = self.broker.controller.images();
         let recorded = images.wait_for(|image| {
             let partition = self.broker.assignment(id, image).filter(|_| ElectionState::is_recorded(image));
-            partition.is_none_or(|partition| !ElectionState::of(image, id).lacks_deletion(partition, deletion))
+            partition.is_none_or(|partition| {
+                !deletion.is_pending(self.broker.id(), partition, &ElectionState::of(image, id))
+            })
         });
         drop(tokio::time::timeout(limit, recorded).await);
     }
@@ -85,39 +87,23 @@ impl LogEndReporter {
     /// Each entry is repeated until an image shows that the controller has acted on it.
     fn pending_evidence(&self) -> LogEvidence {
         let mut lost = self.partitions.absent();
-        let (mut refusals, mut sole_copies) = (self.context.refusals.lock(), self.context.sole_copies.lock());
-        let (mut matches, mut deletions) = (self.context.matches.lock(), self.context.deletions.lock());
-        let mut fork_points = self.context.fork_points.lock();
-        // Read under the locks, so that it is no older than the image that caused an entry.
+        let mut reports = self.context.reports.0.lock();
+        // Read under the lock, so that it is no older than the image that caused a report.
         let (image, own_id) = (self.broker.committed_image(), self.broker.id());
         let assigned = |id: &TopicPartition| self.broker.assignment(*id, &image);
-        refusals.retain(|id, epoch| assigned(id).is_some_and(|partition| partition.leader_epoch == *epoch));
-        matches.retain(|id, epoch| {
+        reports.retain(|id, reports| {
             let state = ElectionState::of(&image, *id);
-            assigned(id).is_some_and(|partition| partition.leader_epoch == *epoch)
-                && (state.overruled.contains(&own_id) || state.fork_point(own_id).is_some())
-        });
-        fork_points.retain(|id, (epoch, _)| {
-            assigned(id).is_some_and(|partition| partition.leader_epoch == *epoch)
-                && ElectionState::of(&image, *id).unreported_fork.is_some()
-        });
-        sole_copies.retain(|id| {
-            assigned(id).is_some_and(|partition| partition.is_sole_candidate(own_id))
-                && ElectionState::of(&image, *id).sole_copy.is_none()
-        });
-        deletions.retain(|id, deletion| {
-            assigned(id).is_some_and(|partition| ElectionState::of(&image, *id).lacks_deletion(partition, *deletion))
+            reports.retain(|report| assigned(id).is_some_and(|partition| report.is_pending(own_id, partition, &state)));
+            !reports.is_empty()
         });
         lost.retain(|_| !self.log_dirs.has_unloaded_directories());
         // The others wait for an operator, and may fill every heartbeat until then.
         lost.sort_by_cached_key(|id| assigned(id).is_none_or(|it| !ElectionState::of(&image, *id).is_replaceable(it)));
         let max = if ElectionState::is_recorded(&image) { LogEnd::MAX_IN_HEARTBEAT } else { 0 };
         let mut evidence = LogEvidence::default();
-        evidence.refusals = refusals.iter().map(|(id, epoch)| (*id, *epoch)).take(max).collect();
-        evidence.matches = matches.iter().map(|(id, epoch)| (*id, *epoch)).take(max).collect();
-        evidence.sole_copies = sole_copies.iter().copied().take(max).collect();
-        evidence.deletions = deletions.iter().map(|(id, deletion)| (*id, *deletion)).take(max).collect();
-        evidence.fork_points = fork_points.iter().map(|(id, report)| (*id, *report)).take(max).collect();
+        for (id, reports) in &*reports {
+            reports.iter().for_each(|report| report.add_to(&mut evidence, *id, max));
+        }
         evidence.lost = lost.into_iter().take(max).collect();
         evidence.successors.clone_from(&self.context.successors.lock());
         evidence

@@ -113,7 +113,7 @@ pub(crate) async fn load_all(broker: &Arc<LocalBroker>, logs: &LogManager) -> Re
 fn last_broker_epoch(found: &FoundLogs) -> BrokerEpoch {
     let log_dirs: BTreeMap<_, _> = found.values().map(|log| (log.log_dir.path(), &log.log_dir)).collect();
     let epochs: BTreeSet<BrokerEpoch> = log_dirs.values().map(|log_dir| log_dir.last_broker_epoch()).collect();
-    let is_intact = epochs.len() == 1 && found.values().all(|log| log.recovery.lost_below.is_none());
+    let is_intact = epochs.len() == 1 && found.values().all(|log| log.verdict().outdated.is_none());
     epochs.first().copied().filter(|_| is_intact).unwrap_or(BrokerEpoch::NONE)
 }
 
@@ -136,17 +136,15 @@ async fn load_directory(
 
 /// Logs any loss that recovery found. Returns whether the loss makes the last shutdown count as unclean.
 fn check_for_new_loss(log: &LoadedLog) -> bool {
-    let RecoveryReport { lost_below, hole_from, is_hole_known, .. } = &log.recovery;
-    if lost_below.is_some() || hole_from.is_some() {
+    let (verdict, RecoveryReport { lost_below, hole_from, .. }) = (log.verdict(), &log.recovery);
+    if let Some(cause) = verdict.corrupt {
         tracing::error!(
             name: "until-replicated",
             target: LOG_TARGET,
-            partition = %log.partition, ?lost_below, ?hole_from, "the disk has lost records"
+            partition = %log.partition, ?cause, ?lost_below, ?hole_from, "the disk has lost records"
         );
     }
-    // A last copy may stay corrupt for a long time. A known hole must not cost the other partitions their eligibility.
-    let has_new_hole = hole_from.is_some() && !is_hole_known;
-    lost_below.is_some() || has_new_hole || log.log.missing_from().is_some()
+    verdict.unclean.is_some()
 }
 
 /// Skips a lost log whose name exists in another directory, since it may have been moved. The topic id is checked when
@@ -179,7 +177,7 @@ pub(crate) fn add_or_resolve_duplicate(found: &mut FoundLogs, log: LoadedLog) {
         partition = %name, used = %newer.log.directory().display(), left = %older.log.directory().display(),
         "found two logs of the same partition"
     );
-    let is_intact = newer.recovery.lost_below.is_none() && newer.recovery.hole_from.is_none();
+    let is_intact = newer.verdict().corrupt.is_none();
     let removed = if is_intact && newer.as_duplicate().replaces == Some(older.log_dir.directory_id()) {
         older.log_dir.delete(older.log, clock::now()).and_then(|()| newer.log_dir.forget_replaced(name))
     } else {

@@ -54,9 +54,10 @@ impl TopicRecorder {
         self.at_start.values().any(|hosted| hosted.topics.contains(&topic_id))
     }
 
-    /// Distrusts the logs if `image` lacks metadata that they were written under. Call it before the image is applied.
+    /// Marks the logs as of another history if `image` lacks metadata that they were written under. Call it before the
+    /// image is applied.
     pub fn check_lineage(&self, before: &ClusterImage, image: &ClusterImage) {
-        let mut is_forgotten = false;
+        let mut is_rolled_back = false;
         for disk in self.log_dirs.healthy_disks() {
             let recorded = || self.at_start(&disk.log_dir)?.last_change;
             let followed = if before.brokers.is_empty() { recorded() } else { before.lineage.last() };
@@ -66,12 +67,12 @@ impl TopicRecorder {
                     log_dir = %disk.log_dir.path().display(),
                     "the metadata is older than this directory, as after a restore; records that it lacks will be set aside"
                 );
-                report_to_disk(disk, &task::block_in_place(|| disk.log_dir.distrust_logs()));
-                is_forgotten = true;
+                report_to_disk(disk, &task::block_in_place(|| disk.log_dir.mark_other_history()));
+                is_rolled_back = true;
             }
         }
-        if is_forgotten {
-            self.partitions.all().iter().for_each(|partition| partition.distrust_log());
+        if is_rolled_back {
+            self.partitions.all().iter().for_each(|partition| partition.on_other_history());
         }
     }
 

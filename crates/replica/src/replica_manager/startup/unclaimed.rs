@@ -4,8 +4,7 @@
 //! absence of a replica proves something only if the image continues the metadata under which the broker hosted it.
 
 use vltava_metadata::{ClusterImage, recovery};
-use vltava_replication::DiscardPolicy;
-use vltava_storage::{HostedTopics, Log, PartitionName, SetAsideReason};
+use vltava_storage::{HostedTopics, PartitionName, SetAsideReason};
 use vltava_types::{LeaderEpoch, MetadataOffset, TopicId, TopicPartition};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,13 +15,9 @@ pub(crate) enum Disposal {
 }
 
 impl Disposal {
-    /// A reassignment moves only the leader's records. It deletes none that an election has abandoned, or that a
-    /// leader had lost.
-    pub(crate) fn sparing_abandoned(self, log: &Log, policy: &DiscardPolicy) -> Self {
-        let offsets = log.log_start_offset()..log.log_end_offset();
-        let has_lost_records = offsets.start < offsets.end.min(policy.missing_below);
-        let is_spared = has_lost_records || policy.abandoned_from(offsets, log.epochs()).is_some();
-        if self == Self::Delete && is_spared { Self::SetAside(SetAsideReason::Diverged) } else { self }
+    /// Sets the log aside instead of deleting it, if there is a reason.
+    pub(crate) fn unless_kept(self, reason: Option<SetAsideReason>) -> Self {
+        reason.filter(|_| self == Self::Delete).map_or(self, Self::SetAside)
     }
 }
 
@@ -107,7 +102,7 @@ mod tests {
         ] {
             image.offset = MetadataOffset(offset);
             let (partition, last_epoch) = (name.parse().expect("a name"), Some(LeaderEpoch(epoch)));
-            let found = |is_distrusted| disposal(&partition, topic_id, last_epoch, &hosted, is_distrusted, &image);
+            let found = |is_other| disposal(&partition, topic_id, last_epoch, &hosted, is_other, &image);
             assert_eq!(found(false), expected, "{name} {topic_id} {epoch} {offset}");
             assert!(
                 !matches!(found(true), Some(Delete | SetAside(DeletedTopic))),

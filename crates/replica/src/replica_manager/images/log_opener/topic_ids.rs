@@ -6,10 +6,13 @@
 use std::sync::Arc;
 
 use vltava_metadata::ClusterImage;
+use vltava_replication::LogOffsets;
+use vltava_replication::integrity::{LogView, ReplicaIntegrity};
 use vltava_storage::{LoadFailure, LoadedLog, LogDir, SetAsideReason, StorageError};
 use vltava_types::TopicPartition;
 
 use super::{LogOpener, Replica};
+use crate::partition::reason_to_keep;
 use crate::replica_manager::hosted_partitions::NotOpened;
 use crate::replica_manager::images::absent::Absent;
 use crate::replica_manager::images::log_remover::UnwantedLog;
@@ -92,7 +95,7 @@ impl LogOpener {
     }
 
     fn is_of_earlier_topic(&self, replica: &Replica, other: &LoadedLog) -> bool {
-        let is_unused = other.log.log_end_offset().value() == 0 && other.recovery.lost_below.is_none();
+        let is_unused = other.log.log_end_offset().value() == 0 && other.verdict().outdated.is_none();
         !self.recorder.was_hosted(replica.id.topic_id) && (is_unused || self.recorder.was_hosted(other.log.topic_id()))
     }
 
@@ -160,12 +163,22 @@ impl LogOpener {
     }
 
     fn disposal_of(&self, found: &LoadedLog, image: &ClusterImage) -> Option<Disposal> {
-        let LoadedLog { partition, log, log_dir, .. } = found;
+        let LoadedLog { partition, log, log_dir, high_watermark, .. } = found;
         let last_epoch = log.epochs().latest().map(|latest| latest.epoch);
         let id = TopicPartition { topic_id: log.topic_id(), partition: partition.partition };
-        let (hosted, is_distrusted) = (self.recorder.at_start(log_dir)?, log_dir.may_be_of_other_history(partition));
-        let disposal = disposal(partition, id.topic_id, last_epoch, hosted, is_distrusted, image)?;
-        Some(disposal.sparing_abandoned(log, &discard_policy(image, id, self.broker.id())))
+        let (hosted, is_other) = (self.recorder.at_start(log_dir)?, log_dir.may_be_of_other_history(partition));
+        let disposal = disposal(partition, id.topic_id, last_epoch, hosted, is_other, image)?;
+        let (log_start_offset, log_end_offset) = (log.log_start_offset(), log.log_end_offset());
+        let offsets = LogOffsets {
+            log_start_offset,
+            high_watermark: *high_watermark,
+            durable_offset: log.recovery_point(),
+            log_end_offset,
+        };
+        let durability = self.broker.partition_config(image, id.topic_id).replication.durability;
+        let view = LogView::new(offsets, log.epochs(), discard_policy(image, id, self.broker.id()), durability);
+        let integrity = ReplicaIntegrity::new(log_dir.last_run(partition), offsets, log.epochs());
+        Some(disposal.unless_kept(reason_to_keep(&integrity, &view)))
     }
 
     fn discard(&self, LoadedLog { partition, log, log_dir, .. }: LoadedLog, disposal: Disposal) {

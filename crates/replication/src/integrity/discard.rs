@@ -16,6 +16,9 @@ use crate::{EpochCache, FollowerAction, LogOffsets};
 pub struct DiscardPolicy {
     /// A record of an earlier epoch may be committed although the leader lacks it.
     pub unverified_epoch: LeaderEpoch,
+    /// The last epoch that began with an unclean election, or without any candidate. `None` if the metadata does not
+    /// record that.
+    pub unclean_epoch: Option<LeaderEpoch>,
     /// A leader has lost the records below this offset. Nobody has deleted them.
     pub missing_below: Offset,
     /// Whether the controller would compare this log with the leader's.
@@ -104,6 +107,14 @@ impl DiscardPolicy {
         from.map_or(Discard::Allowed, |from| Discard::AfterSettingAside(from..log.end))
     }
 
+    /// The first record of a removed replica that must be set aside. A reassignment moves only the leader's records, so
+    /// it deletes none that an election has abandoned, or that a leader had lost.
+    #[must_use]
+    pub fn kept_after_removal(&self, log: Range<Offset>, epochs: &EpochCache) -> Option<Offset> {
+        let lost = Some(log.start).filter(|start| *start < log.end.min(self.missing_below));
+        lost.or_else(|| self.abandoned_from(log, epochs))
+    }
+
     /// The first offset in `log` that the winner of an unverified election lacked.
     #[must_use]
     pub fn abandoned_from(&self, log: Range<Offset>, epochs: &EpochCache) -> Option<Offset> {
@@ -137,14 +148,14 @@ impl DiscardPolicy {
     /// The offset at which the log should start, if it still has the last deleted record. Its epoch proves that the
     /// records before it are the deleted ones, and not others that an unclean election has put at their offsets.
     #[must_use]
-    pub fn forgotten_deletion(&self, offsets: LogOffsets, epochs: &EpochCache) -> Option<Offset> {
+    pub fn deletion_to_repeat(&self, offsets: LogOffsets, epochs: &EpochCache) -> Option<Offset> {
         let (epoch, end) = self.deleted?;
         let is_in_log = offsets.log_start_offset < end && end <= offsets.log_end_offset;
         (is_in_log && epochs.epoch_of(end.plus(-1)) == Some(epoch)).then_some(end)
     }
 
     /// Whether the record at `offset` may be committed whatever the high watermarks say.
-    fn predates_unverified_election(&self, offset: Offset, epochs: &EpochCache) -> bool {
+    pub(super) fn predates_unverified_election(&self, offset: Offset, epochs: &EpochCache) -> bool {
         epochs.epoch_of(offset).is_some_and(|epoch| epoch < self.unverified_epoch)
     }
 }
@@ -158,6 +169,7 @@ mod tests {
 
     const VERIFIED: DiscardPolicy = DiscardPolicy {
         unverified_epoch: LeaderEpoch(3),
+        unclean_epoch: Some(LeaderEpoch(0)),
         missing_below: Offset(0),
         may_refuse: true,
         is_overruled: false,
@@ -188,7 +200,7 @@ mod tests {
             [(3, 11, true), (3, 30, true), (3, 10, false), (3, 31, false), (2, 15, false), (4, 15, false)]
         {
             let policy = DiscardPolicy { deleted: Some((LeaderEpoch(epoch), Offset(end))), ..VERIFIED };
-            assert_eq!(policy.forgotten_deletion(offsets, &epochs), applies.then_some(Offset(end)), "{epoch} {end}");
+            assert_eq!(policy.deletion_to_repeat(offsets, &epochs), applies.then_some(Offset(end)), "{epoch} {end}");
         }
     }
 

@@ -1,0 +1,131 @@
+//! The marker files of a log directory, which tell a start how far it can trust the logs.
+//!
+//! | marker | if present | if absent | if malformed |
+//! |---|---|---|---|
+//! | clean shutdown | The logs need no recovery. | The last run crashed. | As if absent. |
+//! | flushed | Every acknowledged record is on disk. | A crash leaves every log possibly incomplete. | – |
+//! | failure | The page cache is bypassed, and the shutdown was unclean. | No write has failed. | – |
+//! | marks | These logs are possibly incomplete. | All are, and count as reset unless the directory is new. | As if absent. |
+//! | start id | All logs are possibly incomplete if another directory's differs. | It differs from any id. | The same. |
+//! | last epoch | The controller compares it with the last registration. | The disk is outdated. | As if absent. |
+//! | replaced metadata | The marked logs may be of another history. | None is. | – |
+//! | unreplicated tails | Uncommitted records may have been acknowledged with `acks=1`. | None is known to have been. | – |
+//!
+//! [`vltava_replication::integrity`] draws the conclusions. [`super::incomplete_logs`] has the order in which the flushed
+//! marker, the marks and the start id are written.
+
+use std::path::Path;
+
+use vltava_host::fs;
+use vltava_host::task::block_in_place;
+use vltava_replication::integrity::DirectoryFacts;
+use vltava_types::BrokerEpoch;
+
+use super::LogDir;
+use crate::StorageError;
+use crate::error::AtPath;
+
+pub(crate) const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";
+pub(super) const FLUSHED_MARKER_FILE: &str = "vltava-flushed";
+/// Exists from an I/O error until a start has reread the directory from the disk. It need not be durable, because it only
+/// warns against the page cache, which a reboot clears too.
+pub(crate) const FAILED_FILE: &str = "vltava-failed";
+pub(super) const INCOMPLETE_MARKS_FILE: &str = "vltava-doubtful-replicas";
+pub(super) const START_ID_FILE: &str = "vltava-last-start";
+/// A directory from an earlier run, such as a backup, is consistent in itself and has no other sign of its age.
+const LAST_EPOCH_FILE: &str = "vltava-last-epoch";
+/// Exists from a replacement or a rollback of the metadata log until no mark is left.
+pub(super) const REPLACED_METADATA_FILE: &str = "vltava-replaced-metadata";
+const UNREPLICATED_TAILS_FILE: &str = "vltava-unreplicated-tails";
+
+impl LogDir {
+    pub(super) fn facts(&self) -> DirectoryFacts {
+        *self.facts.lock()
+    }
+
+    /// Removes the clean-shutdown marker, and returns the last run's broker epoch if it shut down cleanly. The removal
+    /// is durable on return, so that a crash during loading counts as unclean (KAFKA-10471). Call it once, before
+    /// [`LogDir::load`].
+    pub fn take_clean_shutdown_marker(&self) -> Result<Option<BrokerEpoch>, StorageError> {
+        let path = self.path.join(CLEAN_SHUTDOWN_FILE);
+        let contents = match fs::read(&path) {
+            Ok(contents) => contents,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(error).at(&path),
+        };
+        fs::remove_file(&path).at(&path)?;
+        fs::sync_dir(&self.path).at(&self.path)?;
+        if crate::journal::was_left_open(&self.path)? {
+            tracing::warn!(path = %path.display(), "ignoring the clean-shutdown marker of an earlier run");
+            return Ok(None);
+        }
+        Ok(parse_clean_shutdown_marker(&contents).filter(|_| self.facts().accepts_clean_shutdown()))
+    }
+
+    /// Marks a clean shutdown, after syncing the journaled segments and removing the journal. The next start then skips
+    /// recovery, so call it only after [`Log::close`] has succeeded for every log of the directory and the checkpoints
+    /// are written.
+    pub fn write_clean_shutdown_marker(&self, broker_epoch: BrokerEpoch) -> Result<(), StorageError> {
+        self.journal.close()?;
+        if self.journal.journal_dir().is_some() {
+            self.exclude_older_releases(false)?;
+        }
+        let path = self.path.join(CLEAN_SHUTDOWN_FILE);
+        let contents = format!("{{\"version\":0,\"brokerEpoch\":{broker_epoch}}}");
+        fs::write_atomically(&path, contents.as_bytes()).at(&path)
+    }
+
+    /// Records whether the broker stops with uncommitted records that it has acknowledged with `acks=1`.
+    pub fn set_unreplicated_tails(&self, has_any: bool) -> Result<(), StorageError> {
+        let path = self.path.join(UNREPLICATED_TAILS_FILE);
+        if has_any { fs::write_atomically(&path, b"") } else { fs::remove_if_present(&path) }.at(&path)
+    }
+
+    /// See [`LogDir::set_unreplicated_tails`].
+    #[must_use]
+    pub fn has_unreplicated_tails(&self) -> bool {
+        exists(&self.path, UNREPLICATED_TAILS_FILE)
+    }
+
+    /// Records that a write or flush has failed. The next process must not trust the page cache, which may hold pages
+    /// that never reached the disk.
+    pub fn mark_failed(&self) {
+        // A disk that rejects this write will also reject the writes of the next start.
+        let _ = block_in_place(|| fs::write(self.path.join(FAILED_FILE), b""));
+    }
+
+    /// The broker epoch of the last run that used the directory. [`BrokerEpoch::NONE`] if the file is missing or malformed.
+    #[must_use]
+    pub fn last_broker_epoch(&self) -> BrokerEpoch {
+        let text = fs::read_to_string(self.path.join(LAST_EPOCH_FILE)).unwrap_or_default();
+        text.trim().parse().map_or(BrokerEpoch::NONE, BrokerEpoch)
+    }
+
+    /// Durable on return.
+    pub fn write_last_broker_epoch(&self, epoch: BrokerEpoch) -> Result<(), StorageError> {
+        write_last_broker_epoch(&self.path, epoch)
+    }
+}
+
+pub(crate) fn write_last_broker_epoch(log_dir: &Path, epoch: BrokerEpoch) -> Result<(), StorageError> {
+    let path = log_dir.join(LAST_EPOCH_FILE);
+    fs::write_atomically(&path, format!("{epoch}\n").as_bytes()).at_or_full(&path)
+}
+
+pub(crate) fn mark_metadata_replaced(directory: &Path) -> Result<(), StorageError> {
+    let replaced = directory.join(REPLACED_METADATA_FILE);
+    fs::write_atomically(&replaced, b"").at_or_full(&replaced)
+}
+
+/// A marker that cannot be read counts as none.
+pub(crate) fn parse_clean_shutdown_marker(contents: &[u8]) -> Option<BrokerEpoch> {
+    let marker: serde_json::Value = vltava_json::from_slice(contents).ok()?;
+    if marker.get("version")?.as_i64()? != 0 {
+        return None;
+    }
+    marker.get("brokerEpoch")?.as_i64().map(BrokerEpoch)
+}
+
+pub(super) fn exists(log_dir: &Path, name: &str) -> bool {
+    fs::metadata(log_dir.join(name)).is_ok()
+}
