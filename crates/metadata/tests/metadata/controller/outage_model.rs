@@ -1,5 +1,5 @@
-//! A model checker for one partition's elections. It drives the real controller and the real [`LeaderState`] through every
-//! order of crashes, stops, fencing, returns, writes and one damaged disk.
+//! A model checker for one partition's elections. It drives the real controller, [`LeaderState`], start-up [`Verdict`] and
+//! truncation through every order of crashes, stops, fencing, returns, writes and one damaged disk. All writes use `acks=all`.
 //!
 //! Any broker can be fenced, also one that keeps running and leading, as after a refused probe. Each step has a new
 //! controller, so that a state is only the image and the disks. `VLTAVA_MODEL_FAULTS` sets the number of faults.
@@ -13,9 +13,11 @@ use vltava_metadata::controller::{
     LogHistory, RegisterBroker,
 };
 use vltava_metadata::{ClusterImage, ElectionState, MetadataRecord, PartitionImage};
+use vltava_replication::integrity::{DirectoryFacts, LastRun, LogFacts, LogView, Loss, ReplicaIntegrity, Verdict};
 use vltava_replication::{
-    BrokerStatus, Departure, Durability, EpochCache, FollowerSubscription, LeaderAction, LeaderState, LogOffsets,
-    PartitionAssignment, ReplicationConfig,
+    BrokerStatus, Departure, Discard, DiscardPolicy, Durability, EpochCache, EpochEntry, FetchPosition, FollowerAction,
+    FollowerState, FollowerSubscription, LeaderAction, LeaderState, LogOffsets, PartitionAssignment, ReplicationConfig,
+    fetch_position,
 };
 use vltava_types::{BrokerEpoch, BrokerId, DirectoryId, LeaderEpoch, Offset, TopicPartition};
 
@@ -29,6 +31,8 @@ struct Setup {
     min_isr: usize,
     durability: Durability,
     faults: u8,
+    /// A second write can take the offset of an uncommitted record.
+    writes: u8,
     has_damage: bool,
     /// `controller.version`.
     level: i16,
@@ -54,6 +58,8 @@ enum Step {
 enum Damage {
     /// The log loses its last record. A flushed one looks intact, as a snapshot does.
     Tail,
+    /// The same, but its recovery point shows the loss.
+    CheckpointedTail,
     /// An empty disk takes the place of the disk, which may return.
     Unmount,
 }
@@ -64,10 +70,30 @@ struct Disk {
     /// The epoch of each record. An epoch and an offset identify a record.
     log: Vec<i32>,
     high_watermark: usize,
-    is_whole: bool,
+    is_marked_incomplete: bool,
     is_original: bool,
+    has_lost_end: bool,
     has_clean_marker: bool,
+    has_unreplicated_tail: bool,
     is_of_last_run: bool,
+}
+
+impl Disk {
+    fn epochs(&self) -> EpochCache {
+        let entry = |(at, epoch): (usize, &i32)| EpochEntry { epoch: LeaderEpoch(*epoch), start_offset: offset(at) };
+        EpochCache::from_entries(self.log.iter().enumerate().map(entry))
+    }
+
+    fn offsets(&self) -> LogOffsets {
+        let (high_watermark, end) = (offset(self.high_watermark), offset(self.log.len()));
+        LogOffsets { log_start_offset: Offset(0), high_watermark, durable_offset: end, log_end_offset: end }
+    }
+
+    fn open(&self) -> ReplicaIntegrity {
+        let mut last_run = LastRun::default();
+        last_run.has_unreplicated_tails = self.has_unreplicated_tail;
+        ReplicaIntegrity::new(last_run, self.offsets(), &self.epochs())
+    }
 }
 
 #[derive(Clone)]
@@ -77,6 +103,9 @@ struct Broker {
     is_running: bool,
     /// The image that it acts on while it runs and is fenced.
     stale_image: Option<ClusterImage>,
+    integrity: ReplicaIntegrity,
+    /// For its next heartbeat, which is part of the same step.
+    evidence: LogEvidence,
 }
 
 #[derive(Clone)]
@@ -90,11 +119,13 @@ struct State {
     committers: Vec<BrokerId>,
     damaged: Option<(usize, Damage)>,
     faults: u8,
-    has_written: bool,
+    writes: u8,
     /// A leader has committed a record alone, and has not told the controller.
     unreported_sole_copy: Option<usize>,
     /// A leader has gone on without committed records that it could not have known of.
     has_lost_records: bool,
+    /// The last step has set a tail aside without an alarm.
+    has_kept_quietly: bool,
     steps: Vec<Step>,
 }
 
@@ -118,23 +149,28 @@ impl State {
             directory: 7,
             log: vec![0],
             high_watermark: 1,
-            is_whole: true,
+            is_marked_incomplete: false,
+            has_lost_end: false,
+            has_unreplicated_tail: false,
             is_original: true,
             has_clean_marker: false,
             is_of_last_run: true,
         };
+        let (integrity, evidence) = Default::default();
+        let broker = Broker { disk, unmounted: None, is_running: true, stale_image: None, integrity, evidence };
         Self {
             setup,
             id,
             committers: partition.isr.clone(),
             image: world.image.clone(),
-            brokers: vec![Broker { disk, unmounted: None, is_running: true, stale_image: None }; setup.replicas],
+            brokers: vec![broker; setup.replicas],
             committed: vec![0],
             damaged: None,
             faults: 0,
-            has_written: false,
+            writes: 0,
             unreported_sole_copy: None,
             has_lost_records: false,
+            has_kept_quietly: false,
             steps: vec![],
         }
     }
@@ -164,9 +200,10 @@ impl State {
                 (Step::Fence(index), self.image.is_unfenced(broker_id(index)) && (may_fail || !is_running)),
                 (Step::Start(index), !is_running),
                 (Step::Reconnect(index), is_running && !is_connected),
-                (Step::Write(index), is_running && !self.has_written),
+                (Step::Write(index), is_running && self.writes < self.setup.writes),
                 // A clean-shutdown marker is written last, so no earlier state of the disk has it.
                 (Step::Damage(index, Damage::Tail), may_damage && !broker.disk.has_clean_marker),
+                (Step::Damage(index, Damage::CheckpointedTail), may_damage),
                 (Step::Damage(index, Damage::Unmount), may_damage),
                 (Step::Remount(index), !is_running && broker.unmounted.is_some()),
             ];
@@ -179,6 +216,7 @@ impl State {
     fn after(&self, step: Step) -> Result<Self, String> {
         let mut next = self.clone();
         next.steps.push(step);
+        next.has_kept_quietly = false;
         let mut controller = Controller::new(ControllerConfig::default());
         controller.on_elected(&next.image, 0);
         next.take(step, &mut controller)?;
@@ -186,10 +224,14 @@ impl State {
         for index in (0..next.brokers.len()).cycle().take(2 * next.brokers.len()) {
             let has_news = next.partition().leader.is_none()
                 || !next.image.is_unfenced(broker_id(index))
-                || next.unreported_sole_copy == Some(index);
+                || next.unreported_sole_copy == Some(index)
+                || next.brokers[index].evidence != LogEvidence::default();
             if next.is_connected(index) && has_news {
                 next.heartbeat(index, &mut controller, now_ms);
             }
+        }
+        if let Some(leader) = next.running_leader() {
+            next.report_fork_point(leader, &mut controller, now_ms);
         }
         next.check_leader(now_ms == MINUTE_MS)?;
         if let Some(leader) = next.running_leader() {
@@ -203,9 +245,11 @@ impl State {
             Step::Crash(index) | Step::Stop(index) => {
                 let (broker, is_clean) = (&mut self.brokers[index], matches!(step, Step::Stop(_)));
                 (broker.is_running, broker.stale_image, broker.disk.has_clean_marker) = (false, None, is_clean);
-                broker.disk.is_whole &= is_clean || self.setup.durability == Durability::Flush;
+                let integrity = std::mem::take(&mut broker.integrity);
                 self.faults += 1;
                 if is_clean {
+                    broker.disk.has_unreplicated_tail =
+                        integrity.has_unreplicated_tail(broker.disk.offsets().high_watermark);
                     self.fence(index, controller);
                 } else {
                     broker.disk.high_watermark = 0;
@@ -221,17 +265,18 @@ impl State {
             Step::Start(index) => self.start(index, controller),
             Step::Reconnect(index) => self.brokers[index].stale_image = None,
             Step::Write(index) => self.write(index)?,
-            Step::Propose => self.propose(controller),
+            Step::Propose => self.propose(controller)?,
             Step::WaitAMinute => {}
             Step::Damage(index, damage) => {
                 let Broker { disk, unmounted, .. } = &mut self.brokers[index];
                 self.damaged = Some((index, damage));
-                if damage == Damage::Tail {
-                    disk.log.pop();
-                } else {
-                    *unmounted = Some(Disk { is_of_last_run: false, has_clean_marker: false, ..disk.clone() });
+                if damage == Damage::Unmount {
+                    *unmounted = Some(Disk { is_of_last_run: false, ..disk.clone() });
                     let empty = Disk { directory: 8, log: vec![], high_watermark: 0, ..unmounted.clone().unwrap() };
-                    *disk = Disk { is_whole: false, is_original: false, ..empty };
+                    *disk = Disk { is_marked_incomplete: true, is_original: false, has_clean_marker: false, ..empty };
+                } else {
+                    disk.log.pop();
+                    disk.has_lost_end = damage == Damage::CheckpointedTail;
                 }
             }
             Step::Remount(index) => self.brokers[index].disk = self.brokers[index].unmounted.take().unwrap(),
@@ -261,25 +306,37 @@ impl State {
     fn start(&mut self, index: usize, controller: &mut Controller) {
         self.fence(index, controller);
         let (epoch, broker) = (self.epoch_of(index), &mut self.brokers[index]);
+        let (mut directory, mut log) = (DirectoryFacts::default(), LogFacts::default());
+        directory.is_clean_shutdown = broker.disk.has_clean_marker;
+        directory.has_flushed_marker = self.setup.durability == Durability::Flush;
+        log.has_lost_end = std::mem::take(&mut broker.disk.has_lost_end);
+        let verdict = Verdict::of(directory, log);
+        broker.disk.is_marked_incomplete |= verdict.possibly_incomplete.is_some();
+        if verdict.outdated.is_some() {
+            broker.disk.high_watermark = 0;
+        }
+        broker.integrity = broker.disk.open();
+        let is_current = broker.disk.is_of_last_run && verdict.outdated.is_none();
+        let is_clean = broker.disk.is_of_last_run && broker.disk.has_clean_marker && verdict.unclean.is_none();
         let epoch_if = |is_known: bool| if is_known { epoch } else { BrokerEpoch::NONE };
         let request = RegisterBroker {
             log_dirs: vec![DirectoryId::from_random([broker.disk.directory; 16])],
-            last_broker_epoch: epoch_if(broker.disk.is_of_last_run),
-            ..registration(broker_id(index), 1 + self.steps.len() as u8, epoch_if(broker.disk.has_clean_marker))
+            last_broker_epoch: epoch_if(is_current),
+            ..registration(broker_id(index), 1 + self.steps.len() as u8, epoch_if(is_clean))
         };
         (broker.is_running, broker.disk.has_clean_marker, broker.disk.is_of_last_run) = (true, false, true);
         self.call(controller, &ControllerRequest::RegisterBroker(request), 0);
     }
 
     fn heartbeat(&mut self, index: usize, controller: &mut Controller, now_ms: i64) {
-        let disk = &self.brokers[index].disk;
+        let mut evidence = std::mem::take(&mut self.brokers[index].evidence);
+        let Broker { disk, integrity, .. } = &self.brokers[index];
         let epoch_below = |end: usize| end.checked_sub(1).map_or(LeaderEpoch::NONE, |last| LeaderEpoch(disk.log[last]));
-        let starts = (0..disk.log.len()).filter(|at| epoch_below(*at) != epoch_below(at + 1));
         let mut history = LogHistory::default();
-        history.epochs = starts.map(|at| (epoch_below(at + 1), offset(at))).collect();
+        history.epochs = disk.epochs().entries().iter().map(|entry| (entry.epoch, entry.start_offset)).collect();
         history.committed = Some((epoch_below(disk.high_watermark), offset(disk.high_watermark)));
         history.is_original = disk.is_original;
-        let mut evidence = LogEvidence::default();
+        history.has_refused = integrity.has_refused_before(self.partition().leader_epoch);
         evidence.histories.push(history);
         if disk.is_original && self.unreported_sole_copy.take_if(|sole| *sole == index).is_some() {
             evidence.sole_copies.push(self.id);
@@ -289,7 +346,7 @@ impl State {
             leader_epoch: self.partition().leader_epoch,
             last_epoch: epoch_below(disk.log.len()),
             log_end_offset: offset(disk.log.len()),
-            is_whole: disk.is_whole,
+            is_whole: !disk.is_marked_incomplete,
         };
         let heartbeat = Heartbeat {
             broker_id: broker_id(index),
@@ -361,16 +418,90 @@ impl State {
         Self::commits(&self.lead(index, image, 1, isr)).then(|| isr.clone())
     }
 
-    /// Copies the leader's log to the connected brokers among `wanted`, and returns them.
-    fn replicate(&mut self, leader: usize, wanted: &[BrokerId]) -> Vec<BrokerId> {
-        let Disk { log, high_watermark, .. } = self.brokers[leader].disk.clone();
-        let reached =
-            (0..self.brokers.len()).filter(|index| self.is_connected(*index) && wanted.contains(&broker_id(*index)));
-        let reached = Vec::from_iter(reached);
-        for &index in &reached {
-            (self.brokers[index].disk.log, self.brokers[index].disk.high_watermark) = (log.clone(), high_watermark);
+    /// As a broker derives it from its image.
+    fn policy(&self, index: usize) -> DiscardPolicy {
+        let (state, mut policy) = (ElectionState::of(&self.image, self.id), DiscardPolicy::default());
+        (policy.unverified_epoch, policy.handover_epoch) = (state.unverified_epoch, state.handover_epoch);
+        (policy.fork_point, policy.unreported_fork) = (state.fork_point(broker_id(index)), state.unreported_fork);
+        policy.unclean_epoch = ElectionState::has_outages(&self.image).then_some(state.outage.abandoned_epoch);
+        policy.may_refuse = ElectionState::is_recorded(&self.image);
+        policy.is_overruled = state.overruled.contains(&broker_id(index));
+        policy
+    }
+
+    fn report_fork_point(&mut self, leader: usize, controller: &mut Controller, now_ms: i64) {
+        let disk = &self.brokers[leader].disk;
+        if let Some(position) = self.policy(leader).fork_point_to_report(disk.offsets(), &disk.epochs(), None) {
+            let report = (self.id, (self.partition().leader_epoch, position));
+            self.brokers[leader].evidence.fork_points.push(report);
+            self.heartbeat(leader, controller, now_ms);
         }
-        reached.into_iter().map(broker_id).collect()
+    }
+
+    /// The next truncation of a replica whose log does not match the leader's, and the alarm that it would raise.
+    fn truncation(
+        &self,
+        index: usize,
+        leader: usize,
+        high_watermark: Offset,
+    ) -> Option<(usize, Discard, Option<Loss>)> {
+        let (epoch, Broker { disk, integrity, .. }) = (self.partition().leader_epoch, &self.brokers[index]);
+        let (offsets, epochs, leaders) = (disk.offsets(), disk.epochs(), &self.brokers[leader].disk);
+        let mut leader_epochs = leaders.epochs();
+        leader_epochs.assign(epoch, offset(leaders.log.len()));
+        let last_epoch = epochs.latest().map_or(LeaderEpoch::NONE, |latest| latest.epoch);
+        let diverging = match fetch_position(&leader_epochs, leaders.offsets(), offsets.log_end_offset, last_epoch) {
+            FetchPosition::Matches => return None,
+            FetchPosition::Diverging(diverging) => diverging,
+            other => panic!("no log is deleted and no epoch is used twice, but the position is {other:?}"),
+        };
+        let follower = FollowerState::new(broker_id(index), Some(broker_id(leader)), epoch, offsets);
+        let action = follower.on_diverging(epoch, diverging, &epochs).unwrap();
+        let FollowerAction::TruncateTo(end) = action else { panic!("every log starts at 0, but got {action:?}") };
+        let log = LogView::new(offsets, &epochs, self.policy(index), self.setup.durability);
+        let discard = integrity.check(action, epoch, high_watermark, &log);
+        let loss =
+            if let Discard::AfterSettingAside(kept) = &discard { integrity.loss(kept.start, &log) } else { None };
+        Some((end.0 as usize, discard, loss))
+    }
+
+    /// Truncates a follower's log and copies the leader's. Returns false if it refuses. Fails on a false alarm: in `flush`
+    /// mode, faults that damage no disk must be quiet.
+    fn follow(&mut self, index: usize, leader: usize) -> Result<bool, String> {
+        let (epoch, policy) = (self.partition().leader_epoch, self.policy(index));
+        let Disk { log, high_watermark, .. } = self.brokers[leader].disk.clone();
+        while let Some((end, discard, loss)) = self.truncation(index, leader, offset(high_watermark)) {
+            let Broker { disk, integrity, evidence, .. } = &mut self.brokers[index];
+            if matches!(discard, Discard::Refused | Discard::Postponed) {
+                evidence.refusals.extend(integrity.on_refused(epoch).then_some((self.id, epoch)));
+                return Ok(false);
+            }
+            if loss.is_some() && self.damaged.is_none() && self.setup.durability == Durability::Flush {
+                return Err(format!("broker {} raises a false alarm, {loss:?}", index + 1));
+            }
+            self.has_kept_quietly |= discard != Discard::Allowed && loss.is_none();
+            disk.log.truncate(end);
+            disk.high_watermark = disk.high_watermark.min(end);
+            integrity.on_truncated(offset(end));
+        }
+        let Broker { disk, integrity, evidence, .. } = &mut self.brokers[index];
+        if !log.starts_with(&disk.log) {
+            return Err(format!("broker {} keeps a record that its leader lacks", index + 1));
+        }
+        (disk.log, disk.high_watermark) = (log, disk.high_watermark.max(high_watermark));
+        evidence.matches.extend(integrity.on_matched(epoch, &policy).then_some((self.id, epoch)));
+        Ok(true)
+    }
+
+    /// Lets the connected brokers among `wanted` follow, and returns those that then have the leader's log.
+    fn replicate(&mut self, leader: usize, wanted: &[BrokerId]) -> Result<Vec<BrokerId>, String> {
+        let mut reached = vec![];
+        for index in (0..self.brokers.len()).filter(|index| wanted.contains(&broker_id(*index))) {
+            if self.is_connected(index) && (index == leader || self.follow(index, leader)?) {
+                reached.push(broker_id(index));
+            }
+        }
+        Ok(reached)
     }
 
     fn write(&mut self, index: usize) -> Result<(), String> {
@@ -379,10 +510,10 @@ impl State {
         if partition.leader != Some(broker_id(index)) {
             return Ok(());
         }
-        self.has_written = true;
+        self.writes += 1;
         self.brokers[index].disk.log.push(partition.leader_epoch.0);
         // Followers refuse a leader of an earlier epoch.
-        let followers = if self.is_connected(index) { self.replicate(index, &partition.isr) } else { vec![] };
+        let followers = if self.is_connected(index) { self.replicate(index, &partition.isr)? } else { vec![] };
         let log = self.brokers[index].disk.log.clone();
         if Self::commits(&self.lead(index, &image, log.len(), &followers)) {
             if !log.starts_with(&self.committed) {
@@ -395,15 +526,15 @@ impl State {
         Ok(())
     }
 
-    fn propose(&mut self, controller: &mut Controller) {
-        let Some(leader) = self.running_leader() else { return };
-        let followers = self.replicate(leader, &self.partition().replicas.clone());
+    fn propose(&mut self, controller: &mut Controller) -> Result<(), String> {
+        let Some(leader) = self.running_leader() else { return Ok(()) };
+        let followers = self.replicate(leader, &self.partition().replicas.clone())?;
         let actions = self.lead(leader, &self.image, self.brokers[leader].disk.log.len(), &followers);
         let proposal = actions.into_iter().find_map(|action| match action {
             LeaderAction::ProposeIsr(proposal) => Some(proposal),
             LeaderAction::AdvanceHighWatermark(_) => None,
         });
-        let Some(proposal) = proposal else { return };
+        let Some(proposal) = proposal else { return Ok(()) };
         followers.iter().for_each(|id| self.heartbeat(id.0 as usize - 1, controller, 0));
         let partitions = vec![AlterPartition {
             partition: self.id,
@@ -416,9 +547,10 @@ impl State {
         self.call(controller, &ControllerRequest::AlterPartitions(request), 0);
         for index in self.partition().isr.clone().into_iter().map(|id| id.0 as usize - 1) {
             if self.is_connected(index) {
-                (self.brokers[index].disk.is_whole, self.brokers[index].disk.is_original) = (true, true);
+                (self.brokers[index].disk.is_marked_incomplete, self.brokers[index].disk.is_original) = (false, true);
             }
         }
+        Ok(())
     }
 
     /// Safety. A leader has every committed record. After damage it may lack one that no other disk has, or one whose
@@ -435,6 +567,28 @@ impl State {
             return Err(format!("broker {} leads without a committed record", leader + 1));
         }
         self.has_lost_records = true;
+        self.clone().check_loss_is_noticed(leader)
+    }
+
+    /// Once that leader has committed other records, each replica with the lost ones sets them aside. It also raises an
+    /// alarm, unless the damage has left no trace.
+    fn check_loss_is_noticed(mut self, leader: usize) -> Result<(), String> {
+        let is_traceless =
+            self.setup.durability == Durability::Flush && matches!(self.damaged, Some((_, Damage::Tail)));
+        for index in 0..self.brokers.len() {
+            let broker = &mut self.brokers[index];
+            if !broker.disk.log.starts_with(&self.committed) {
+                continue;
+            }
+            broker.disk.high_watermark = broker.disk.high_watermark.min(broker.disk.log.len());
+            if !broker.is_running {
+                broker.integrity = broker.disk.open();
+            }
+            match self.truncation(index, leader, Offset(i64::MAX)) {
+                Some((_, Discard::AfterSettingAside(_), loss)) if loss.is_some() || is_traceless => {}
+                other => return Err(format!("broker {} loses a committed record by {other:?}", index + 1)),
+            }
+        }
         Ok(())
     }
 
@@ -447,7 +601,7 @@ impl State {
         let is_proof = |index: usize| {
             self.committers.contains(&broker_id(index))
                 && self.brokers[index].is_running
-                && self.brokers[index].disk.is_whole
+                && !self.brokers[index].disk.is_marked_incomplete
                 && self.damaged.is_none_or(|(damaged, _)| damaged != index)
         };
         let has_every_disk = self.brokers.iter().all(|broker| broker.is_running && broker.unmounted.is_none());
@@ -476,17 +630,34 @@ impl State {
         let brokers = self.brokers.iter().zip(self.image.brokers.values()).map(|(broker, registered)| {
             let is_same_disk = registered.log_dirs == [DirectoryId::from_random([broker.disk.directory; 16])];
             let stale = broker.stale_image.as_ref().map(describe);
-            (&broker.disk, &broker.unmounted, broker.is_running, stale, registered.fenced, is_same_disk)
+            (
+                &broker.disk,
+                &broker.unmounted,
+                &broker.integrity,
+                broker.is_running,
+                stale,
+                registered.fenced,
+                is_same_disk,
+            )
         });
-        let progress = (&self.committed, &self.committers, self.damaged, self.faults, self.has_written);
+        let progress = (&self.committed, &self.committers, self.damaged, self.faults, self.writes);
         let progress = (progress, self.unreported_sole_copy);
         let election = self.image.elections.get(&self.id);
         format!("{:?}", (describe(&self.image), election, Vec::from_iter(brokers), progress))
     }
 }
 
-/// Returns the number of states, or the shortest path to a violation.
-fn explore(setup: Setup) -> Result<usize, String> {
+/// What an exploration has come across.
+#[derive(Debug, Default)]
+struct Coverage {
+    states: usize,
+    quiet_tails: usize,
+    losses: usize,
+}
+
+/// Fails with the shortest path to a violation.
+fn explore(setup: Setup) -> Result<Coverage, String> {
+    let mut coverage = Coverage::default();
     let mut queue = VecDeque::from([State::new(setup)]);
     let mut seen = HashSet::from([queue[0].key()]);
     while let Some(state) = queue.pop_front() {
@@ -496,12 +667,14 @@ fn explore(setup: Setup) -> Result<usize, String> {
             if matches!(step, Step::WaitAMinute) {
                 next.check_availability().map_err(explain)?;
             }
+            coverage.quiet_tails += usize::from(next.has_kept_quietly);
+            coverage.losses += usize::from(next.has_lost_records);
             if !next.has_lost_records && seen.insert(next.key()) {
                 queue.push_back(next);
             }
         }
     }
-    Ok(seen.len())
+    Ok(Coverage { states: seen.len(), ..coverage })
 }
 
 fn faults() -> u8 {
@@ -514,8 +687,8 @@ fn check(durability: Durability) {
         for min_isr in 1..=replicas {
             // Damage multiplies the states, so a run without it can afford one more fault.
             for (has_damage, faults) in [(true, faults), (false, faults + 1)] {
-                let setup = Setup { replicas, min_isr, durability, faults, has_damage, level: 4 };
-                let states = explore(setup).unwrap_or_else(|violation| panic!("{violation}"));
+                let setup = Setup { replicas, min_isr, durability, faults, writes: 1, has_damage, level: 4 };
+                let Coverage { states, .. } = explore(setup).unwrap_or_else(|violation| panic!("{violation}"));
                 println!("{setup:?}: {states} states");
             }
         }
@@ -532,11 +705,43 @@ fn elections_are_safe_and_live_in_page_cache_mode() {
     check(Durability::PageCache);
 }
 
+/// A leader commits a record in the place of an absent replica's tail. That takes two writes, and a fault of each replica.
+#[test]
+fn outages_that_damage_no_disk_raise_no_alarm() {
+    let (durability, faults) = (Durability::Flush, faults() + 1);
+    let replicas = usize::from(faults.min(3));
+    let setup = Setup { replicas, min_isr: replicas - 1, durability, faults, writes: 2, has_damage: false, level: 4 };
+    let coverage = explore(setup).unwrap_or_else(|violation| panic!("{violation}"));
+    assert!(coverage.quiet_tails > 0, "{coverage:?}");
+}
+
+#[test]
+fn records_that_a_damaged_leader_lacks_are_set_aside() {
+    let setup = Setup {
+        replicas: 2,
+        min_isr: 2,
+        durability: Durability::Flush,
+        faults: 2,
+        writes: 1,
+        has_damage: true,
+        level: 4,
+    };
+    let coverage = explore(setup).unwrap_or_else(|violation| panic!("{violation}"));
+    assert!(coverage.losses > 0, "{coverage:?}");
+}
+
 /// That level drops a replica from the candidates even if no leader runs.
 #[test]
 fn crashes_of_all_replicas_leave_no_leader_only_at_controller_version_3() {
-    let setup =
-        Setup { replicas: 3, min_isr: 1, durability: Durability::Flush, faults: 3, has_damage: false, level: 3 };
+    let setup = Setup {
+        replicas: 3,
+        min_isr: 1,
+        durability: Durability::Flush,
+        faults: 3,
+        writes: 1,
+        has_damage: false,
+        level: 3,
+    };
     let violation = explore(setup).unwrap_err();
     assert!(violation.starts_with("the partition has no leader"), "{violation}");
 }
