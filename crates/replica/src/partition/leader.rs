@@ -609,7 +609,10 @@ impl Partition {
             if acknowledged < end_offset {
                 return ControlFlow::Continue(());
             }
-            state.integrity.on_acknowledged_alone(end_offset);
+            // `wait_for_own_log` acknowledges nothing, and an acks=all request that times out uses it too.
+            if heeds_plans {
+                state.integrity.on_acknowledged_alone(end_offset);
+            }
             return ControlFlow::Break(Ok(()));
         }
         match leader.ack_state(end_offset) {
