@@ -13,6 +13,7 @@ from harness.processes import Broker, Cluster
 from harness.small_disk import SmallDisk
 
 from .network import Network
+from .starvation import MEAN_STALLS, SHARE, Starvation
 
 
 class World(NamedTuple):
@@ -90,6 +91,49 @@ def kill_majority(world: World) -> Begun:
 
 def kill_all(world: World) -> Begun:
     return kill(world.draw.sample(world.cluster.brokers, 3))
+
+
+def kill_all_apart(world: World) -> Begun:
+    """The survivors go on between two deaths, so the logs differ. The brokers return in another order."""
+    dying = world.draw.sample(world.cluster.brokers, 3)
+    for broker, gap in zip(dying, (0.0, world.draw.uniform(0.5, 4.0), world.draw.uniform(0.5, 4.0))):
+        time.sleep(gap)
+        broker.kill()
+
+    def start() -> None:
+        for broker in world.draw.sample(dying, 3):
+            broker.start()
+            time.sleep(world.draw.uniform(0.0, 2.0))
+
+    return Begun(f"SIGKILL {names(dying)}, seconds apart", start, NO_QUORUM)
+
+
+def terminate_all(world: World) -> Begun:
+    """Every broker tries to hand over its partitions to others that are stopping too."""
+    world.cluster.stop()
+    codes = [broker.process.returncode for broker in world.cluster.brokers]
+    assert not any(codes), f"the brokers exited with {codes} on SIGTERM"
+
+    def start() -> None:
+        for broker in world.cluster.brokers:
+            broker.start()
+
+    return Begun("SIGTERM to all at once", start, NO_QUORUM)
+
+
+def starve(world: World, brokers: list[Broker]) -> Begun:
+    mean_stall = world.draw.choice(MEAN_STALLS)
+    starvation = Starvation(brokers, mean_stall, world.draw)
+    return Begun(f"run {names(brokers)} for {SHARE:.0%} of the time, between stalls of about {mean_stall} s",
+                 starvation.stop)
+
+
+def starve_one(world: World) -> Begun:
+    return starve(world, [world.draw.choice((leader, controller))(world)])
+
+
+def starve_all(world: World) -> Begun:
+    return starve(world, world.cluster.brokers)
 
 
 def pause_leader(world: World) -> Begun:
@@ -241,16 +285,20 @@ FAULTS: dict[str, tuple[Callable[[World], Begun], tuple[float, float]]] = {
     "kill controller": (kill_controller, (0.5, 5.0)),
     "kill majority": (kill_majority, (0.5, 4.0)),
     "kill all": (kill_all, (0.2, 3.0)),
+    "kill all apart": (kill_all_apart, (0.2, 3.0)),
     "stop leader": (pause_leader, (1.0, 9.0)),
     "stop controller": (pause_controller, (1.0, 9.0)),
     "stop majority": (pause_majority, (1.0, 6.0)),
     "stop all": (pause_all, (1.0, 6.0)),
+    "starve one": (starve_one, (5.0, 15.0)),
+    "starve all": (starve_all, (5.0, 15.0)),
     "isolate one": (isolate, (2.0, 9.0)),
     "isolate from brokers": (isolate_from_brokers, (2.0, 9.0)),
     "cut one way": (cut_one_way, (2.0, 9.0)),
     "cut one link": (cut_link, (2.0, 9.0)),
     "cut all links": (cut_everything, (1.0, 6.0)),
     "flaky link": (flaky_link, (0.0, 1.0)),
+    "terminate all": (terminate_all, (0.2, 3.0)),
     "full disk": (full_disk, (2.0, 6.0)),
     "full disks": (full_disks, (2.0, 5.0)),
     "restart storm": (restart_storm, (0.0, 0.5)),
