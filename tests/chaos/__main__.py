@@ -134,6 +134,8 @@ class Run:
                 log_segment_bytes=str(4 * MIB), replica_lag_time_max_ms="3000", offsets_topic_num_partitions="3",
                 vltava_disk_reserve_bytes=str(8 * MIB), vltava_metadata_reserve_bytes=str(4 * MIB),
                 log_segment_delete_delay_ms="1000", transaction_state_log_num_partitions="3",
+                # A broker updates its alarms about set-aside data at this interval.
+                log_retention_check_interval_ms="1000",
                 **REPLICATED, **SHORT_REBALANCE_DELAY,
             )
             disks = {broker.node_id: SmallDisk(broker.data, self.options.disk_mib) for broker in cluster.brokers}
@@ -218,8 +220,8 @@ class Run:
         wait_for(f"a transaction to commit after {what}", lambda: clients.transactional.committed_since(healed), 120)
         wait_for(f"the queue to deliver after {what}",
                  lambda: clients.queue.confirmed_since(healed, world.partitions), 120)
-        # A truncation may set records aside, which only an operator drops.
-        doctor.wait_cleared(world.cluster, doctor.ANY_FAULT + "(?!.*set-aside data)")
+        # No fault breaks a guarantee, not even one wiped directory, so none may leave an alarm or work for an operator.
+        doctor.wait_cleared(world.cluster)
         clients.check_alive()
         time.sleep(CALM)
         history.note(Fault(kind, what, begun, over, healed))
@@ -298,6 +300,8 @@ class Run:
         if violations:
             self.tell(history, violations)
             raise Violated
+        # An alarm may appear just after its fault's check, and no other fault follows the last.
+        doctor.wait_cleared(cluster)
 
     def all_answered(self, client: str, history: History) -> bool:
         """Every record that was sent has been acknowledged or given up."""
