@@ -1,6 +1,8 @@
 //! Nodes that never return, cloned machines and rolled-back metadata, with default settings.
 //! `VLTAVA_OUTAGE_SEEDS` sets the number of seeds.
 
+mod alarms;
+
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex};
