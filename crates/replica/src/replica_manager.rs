@@ -164,7 +164,7 @@ impl ReplicaManager {
         let roles = RoleAssigner::new(&broker, &partitions, &fetchers, &log_ends, &remover);
         let repairer = Repairer::new(&broker, &fetchers);
         let progress = JobProgress::load(&log_dirs);
-        let checkpointer = Checkpointer::new(broker.id(), &log_dirs, &partitions, &progress, &assigned);
+        let checkpointer = Checkpointer::new(broker.id(), &log_dirs, &partitions, &progress, &assigned, &applied);
         let closer =
             LogCloser::new(&broker, previous_broker_epoch, &log_dirs, &partitions, &opener, &remover, &checkpointer);
         let handovers = Handovers::new(&broker, &partitions);

@@ -41,3 +41,16 @@ def test_the_last_leader_returns_late_from_an_outage(make_cluster, acks, ending,
     assert wait_for("the sweep", lambda: last_copies(leader)) == {reason: alarms}
     assert [record["value"] for item in items(leader) for record in export(item["path"])] == ["tail"]
     assert ("may have been acknowledged" in leader.log_text()) == bool(alarms)
+
+
+@pytest.mark.long
+def test_the_marker_of_unreplicated_tails_ends_with_them(make_cluster):
+    cluster = make_cluster(replica_high_watermark_checkpoint_interval_ms="100")
+    create_topic(cluster, "t", replicas=3)
+    broker = cluster.leader("t")
+    append(broker, "t", [b"committed"])
+    broker.stop()
+    marker = broker.data / "vltava-unreplicated-tails"
+    marker.touch()
+    broker.start()
+    wait_for("the marker's removal", lambda: not marker.exists())

@@ -75,13 +75,16 @@ impl Partition {
         self.state.lock().discard_policy = policy;
     }
 
-    /// Whether a follower may lack `acks=1` records of this run or the last. Call it while the broker stops.
-    pub(crate) fn has_unreplicated_tail(&self) -> bool {
-        let state = &mut *self.state.lock();
-        if let Role::Leader(leader) = &mut state.role {
-            // From now on it acknowledges only committed records.
+    /// From now on a leader acknowledges only committed records.
+    pub(crate) fn stop_acknowledging_alone(&self) {
+        if let Role::Leader(leader) = &mut self.state.lock().role {
             leader.on_stopping();
         }
+    }
+
+    /// Whether a follower may lack `acks=1` records of this run or the last.
+    pub(crate) fn has_unreplicated_tail(&self) -> bool {
+        let state = self.state.lock();
         state.integrity.has_unreplicated_tail(state.role.offsets().high_watermark)
     }
 

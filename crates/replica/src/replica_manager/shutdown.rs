@@ -13,7 +13,7 @@ use vltava_host::task;
 use vltava_storage::{LoadedLog, Log, LogDir, PartitionName, StorageError};
 use vltava_types::BrokerEpoch;
 
-use super::disks::log_dirs::{LogDirs, report_to_disk};
+use super::disks::log_dirs::LogDirs;
 use super::hosted_partitions::HostedPartitions;
 use super::images::log_opener::LogOpener;
 use super::images::log_remover::{LogRemover, UnwantedLog};
@@ -85,7 +85,7 @@ impl LogCloser {
     pub async fn close_all(self: &Arc<Self>) -> bool {
         let closer = Arc::clone(self);
         let directories = task::blocking(move || {
-            closer.mark_unreplicated_tails();
+            closer.checkpointer.mark_unreplicated_tails();
             closer.checkpointer.checkpoint_before_closing();
             closer.take_logs()
         })
@@ -125,17 +125,6 @@ impl LogCloser {
 
     fn on_progress(&self) {
         self.steps.fetch_add(1, Ordering::Relaxed);
-    }
-
-    /// The next run cannot tell otherwise that a successor may lack records which this one acknowledged with `acks=1`.
-    fn mark_unreplicated_tails(&self) {
-        let mut partitions = self.partitions.all();
-        partitions.retain(|partition| partition.has_unreplicated_tail());
-        // A run that took no roles has settled nothing.
-        for disk in self.log_dirs.healthy_disks().filter(|_| self.partitions.count() > 0) {
-            let has_any = partitions.iter().any(|partition| Arc::ptr_eq(&partition.disk(), disk));
-            report_to_disk(disk, &disk.log_dir.set_unreplicated_tails(has_any));
-        }
     }
 
     /// Takes the hosted logs, those that no image has claimed, and those that are queued for removal.

@@ -9,10 +9,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use vltava_host::task;
 use vltava_metadata::ClusterImage;
-use vltava_storage::{LogCheckpoint, PartitionName, RecoveryCheckpoint};
+use vltava_storage::{LogCheckpoint, PartitionName, RecoveryCheckpoint, StorageError};
 use vltava_types::BrokerId;
 
 use super::progress::JobProgress;
@@ -28,6 +29,9 @@ pub(crate) struct Checkpointer {
     partitions: Arc<HostedPartitions>,
     progress: Arc<JobProgress>,
     assigned: watch::Receiver<Arc<ClusterImage>>,
+    applied: watch::Receiver<Arc<ClusterImage>>,
+    /// Held from the check for unreplicated tails until their marker is written or removed. It precedes the partition lock.
+    marking_tails: Mutex<()>,
 }
 
 /// The entries for two checkpoint files of one disk.
@@ -43,9 +47,18 @@ impl Checkpointer {
         partitions: &Arc<HostedPartitions>,
         progress: &Arc<JobProgress>,
         assigned: &watch::Receiver<Arc<ClusterImage>>,
+        applied: &watch::Receiver<Arc<ClusterImage>>,
     ) -> Arc<Self> {
         let (log_dirs, partitions) = (Arc::clone(log_dirs), Arc::clone(partitions));
-        Arc::new(Self { broker_id, log_dirs, partitions, progress: Arc::clone(progress), assigned: assigned.clone() })
+        Arc::new(Self {
+            broker_id,
+            log_dirs,
+            partitions,
+            progress: Arc::clone(progress),
+            assigned: assigned.clone(),
+            applied: applied.clone(),
+            marking_tails: Mutex::default(),
+        })
     }
 
     /// Checkpoints the log start offsets whenever a partition asks for it, so that DeleteRecords and followers need not
@@ -71,8 +84,36 @@ impl Checkpointer {
     pub fn checkpoint_high_watermarks(&self) -> bool {
         let partitions = self.partitions.all();
         self.log_dirs.on_each_disk(|disk| {
-            disk.log_dir.checkpoint_high_watermarks(DiskOffsets::of(&partitions, disk).high_watermarks)
+            disk.log_dir.checkpoint_high_watermarks(DiskOffsets::of(&partitions, disk).high_watermarks)?;
+            self.remove_settled_tails_marker(disk)
         })
+    }
+
+    /// Call it while the broker stops. The next run cannot tell otherwise that a successor may lack records which this one
+    /// acknowledged with `acks=1`.
+    pub fn mark_unreplicated_tails(&self) {
+        let _marking = self.marking_tails.lock();
+        let partitions = self.partitions.all();
+        partitions.iter().for_each(|partition| partition.stop_acknowledging_alone());
+        // A run that took no roles has settled nothing.
+        for disk in self.log_dirs.healthy_disks().filter(|_| !partitions.is_empty()) {
+            report_to_disk(disk, &disk.log_dir.set_unreplicated_tails(has_unreplicated_tail(&partitions, disk)));
+        }
+    }
+
+    /// A marker that outlived its tails would raise an alarm for whatever tails a later crash leaves.
+    fn remove_settled_tails_marker(&self, disk: &Arc<Disk>) -> Result<(), StorageError> {
+        // Until an image is applied, logs have yet to be opened and to read the marker.
+        let is_starting = self.applied.borrow().brokers.is_empty();
+        if is_starting || !disk.log_dir.has_unreplicated_tails() {
+            return Ok(());
+        }
+        let _marking = self.marking_tails.lock();
+        let partitions = self.partitions.all();
+        if partitions.is_empty() || has_unreplicated_tail(&partitions, disk) {
+            return Ok(());
+        }
+        disk.log_dir.set_unreplicated_tails(false)
     }
 
     /// Checkpoints recovery points, log start offsets and the jobs' progress, requests a journal checkpoint, and closes
@@ -148,6 +189,10 @@ impl Checkpointer {
         let complete = marked.filter(|partition| partition.is_online()).filter(is_in_sync);
         complete.map(|partition| partition.name().clone()).collect()
     }
+}
+
+fn has_unreplicated_tail(partitions: &[Arc<Partition>], disk: &Arc<Disk>) -> bool {
+    partitions.iter().any(|partition| Arc::ptr_eq(&partition.disk(), disk) && partition.has_unreplicated_tail())
 }
 
 /// The recovery points to checkpoint. Syncing their indexes yields to commits and can take long, so logs that were
