@@ -63,8 +63,13 @@ impl Task {
         let assignment = Assignment::read(client.admin()).await?;
         let refusals = preview.obstacles.iter().filter(|it| it.is_lasting && goal.is_held_up_by(it, &assignment));
         together(refusals.map(|obstacle| Err(anyhow!("{obstacle}"))))?;
-        let own = preview.moves.into_iter().filter(|planned| goal.includes(planned));
-        let mut moves = Vec::from_iter(own.map(|it| Move { partition: partition_of(&it), from: it.from, to: it.to }));
+        let own = Vec::from_iter(preview.moves.into_iter().filter(|planned| goal.includes(planned)));
+        if let Some(warning) = own.iter().find_map(|planned| planned.obstacle.as_ref()) {
+            let affected = Vec::from_iter(own.iter().filter(|planned| planned.obstacle.is_some()).map(partition_of));
+            notices.notice(format!("warning: {}: {warning}", names(&affected)))?;
+        }
+        let mut moves =
+            Vec::from_iter(own.into_iter().map(|it| Move { partition: partition_of(&it), from: it.from, to: it.to }));
         moves.sort_by(|one, other| one.partition.cmp(&other.partition));
         let (tracker, stall) = (Tracker::new(goal.clone(), &moves, &assignment), Stall::new(limits));
         Ok(Some(Self { moves, goal, at_a_time: limits.at_a_time, before, tracker, stall, is_open: false }))

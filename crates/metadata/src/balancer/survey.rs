@@ -16,6 +16,8 @@ use obstacles::{Blocker, Obstacles};
 /// A preview lists at most this many moves.
 const MAX_PREVIEWED_MOVES: usize = 50_000;
 
+const GIVES_UP_LAST_COPY: &str = "the drain gives up any acknowledged records that only the drained replica has";
+
 /// A follower may find no room for its next batch with less than this available.
 const STALL_BYTES: u64 = 2 << 20;
 
@@ -185,7 +187,7 @@ impl Survey {
                 bytes: planned.bytes,
                 copied_bytes: 0,
                 remaining_ms: None,
-                obstacle: None,
+                obstacle: self.gives_up_last_copy(planned).then(|| GIVES_UP_LAST_COPY.to_owned()),
             }
         });
         Preview { moves: shown.collect(), obstacles, is_partial: is_partial || moves.len() > MAX_PREVIEWED_MOVES }
@@ -373,8 +375,19 @@ impl Survey {
 
     /// Whether a replica may hold a last copy that no drain has given up.
     fn must_keep(&self, replica: BrokerId, id: TopicPartition, partition: &PartitionImage) -> bool {
+        !self.is_draining(replica) && self.may_hold_last_copy(replica, id, partition)
+    }
+
+    fn gives_up_last_copy(&self, PlannedMove { partition: id, to, .. }: &PlannedMove) -> bool {
+        self.image.partition(id.topic_id, id.partition).is_some_and(|partition| {
+            let mut removed = partition.replicas.iter().filter(|replica| !to.contains(replica));
+            removed.any(|replica| self.may_hold_last_copy(*replica, *id, partition))
+        })
+    }
+
+    fn may_hold_last_copy(&self, replica: BrokerId, id: TopicPartition, partition: &PartitionImage) -> bool {
         let of_leader = partition.leader.and_then(|leader| self.reports.get(&leader)).map(|report| &**report);
-        !self.is_draining(replica) && may_hold_last_copy(&self.image, id, replica, of_leader)
+        may_hold_last_copy(&self.image, id, replica, of_leader)
     }
 }
 

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use indicatif::HumanBytes;
+use vltava_metadata::balancer::Condition;
 use vltava_types::HostPort;
 
-use super::balancer::{repair_outlook, voter_outlook};
+use super::balancer::{is, repair_outlook, voter_outlook};
 use crate::failures;
 use crate::health::facts::{Broker, Check, Directory, Facts, PartitionState, Quorum, Voter};
 use crate::health::finding::{Finding, Severity};
@@ -150,9 +151,12 @@ fn start_it(outlook: Option<String>) -> String {
 }
 
 /// The brokers that a drain of `id` must name. A move replaces all of a partition's absent replicas or none, so stopped
-/// brokers that share a partition are drained together.
+/// brokers that share a partition are drained together. One in maintenance is expected back.
 fn drained_with(id: i32, facts: &Facts) -> BTreeSet<i32> {
-    let is_stopped = |other: &i32| facts.is_down(*other) && !facts.is_cut_off(*other);
+    let known = facts.balancer.iter().flat_map(|status| &status.brokers);
+    let in_maintenance = BTreeSet::from_iter(known.filter(|it| is(it, Condition::Maintenance)).map(|it| it.id));
+    let is_stopped =
+        |other: &i32| facts.is_down(*other) && !facts.is_cut_off(*other) && !in_maintenance.contains(other);
     let stopped = |state: &PartitionState| Vec::from_iter(state.replicas.iter().copied().filter(is_stopped));
     let mut shared = BTreeSet::from_iter(facts.partitions.values().map(stopped).filter(|all| all.len() > 1));
     let mut drained = BTreeSet::from([id]);

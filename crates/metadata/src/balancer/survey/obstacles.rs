@@ -29,15 +29,14 @@ pub(super) struct Obstacles<'a> {
     ids: &'a [BrokerId],
     /// The first partitions, and the number of all.
     blocked: BTreeMap<(Reason, Blocker), (Vec<String>, u64)>,
-    /// The brokers whose drain lifts all [`Blocker::Down`], and all [`Blocker::LastCopy`]. One command must name them,
-    /// because a move replaces all of a partition's absent replicas or none.
-    down: BTreeSet<BrokerId>,
-    last_copies: BTreeSet<BrokerId>,
+    /// The brokers whose drain lifts a blocker. One command must name them, because a move replaces all of a partition's
+    /// absent replicas or none.
+    drains: BTreeMap<Blocker, BTreeSet<BrokerId>>,
 }
 
 impl<'a> Obstacles<'a> {
     pub(super) const fn new(survey: &'a Survey, ids: &'a [BrokerId]) -> Self {
-        Self { survey, ids, blocked: BTreeMap::new(), down: BTreeSet::new(), last_copies: BTreeSet::new() }
+        Self { survey, ids, blocked: BTreeMap::new(), drains: BTreeMap::new() }
     }
 
     pub(super) fn add(&mut self, id: TopicPartition, reason: Reason, blocker: Blocker) {
@@ -56,16 +55,15 @@ impl<'a> Obstacles<'a> {
         blocker: Blocker,
         leaving: impl Iterator<Item = BrokerId>,
     ) {
-        let survey = self.survey;
+        let (survey, drained) = (self.survey, self.drains.entry(blocker).or_default());
         match blocker {
             Blocker::Down(_) => {
-                self.down.extend(
+                drained.extend(
                     partition.target_replicas().filter(|it| survey.is_draining(*it) || survey.is_down(*it, id)),
                 );
             }
             Blocker::LastCopy => {
-                self.last_copies
-                    .extend(leaving.filter(|it| survey.is_draining(*it) || survey.must_keep(*it, id, partition)));
+                drained.extend(leaving.filter(|it| survey.is_draining(*it) || survey.must_keep(*it, id, partition)));
             }
             _ => {}
         }
@@ -122,12 +120,12 @@ impl<'a> Obstacles<'a> {
             Blocker::Reassigning => "another reassignment is in progress; see `vltava reassign list`".to_owned(),
             Blocker::Down(id) => format!(
                 "the replica on broker {id} is down; restart the broker, or drain it too with {}",
-                drain_command(&self.down)
+                drain_command(&self.drains[&blocker])
             ),
             Blocker::LastCopy => format!(
                 "the replica that is gone may have records that the leader lacks; restart its broker, or give them up \
                  with {}",
-                drain_command(&self.last_copies)
+                drain_command(&self.drains[&blocker])
             ),
             Blocker::Unreported => "no in-sync replica has reported its size; see `vltava doctor`".to_owned(),
             Blocker::Shortage(Shortage::Brokers, replicas) => {

@@ -361,10 +361,14 @@ fn restart(world: &mut World, run: u8, logs: &[&str]) {
     world.run("heartbeat 1 fork=0@10");
 }
 
-fn preview_obstacles(world: &World, drain: &[i32]) -> Vec<String> {
+fn preview_of_drain(world: &World, drain: &[i32]) -> vltava_metadata::balancer::Preview {
     let drain = Vec::from_iter(drain.iter().copied().map(BrokerId));
     let survey = world.controller.survey_for_preview(&world.image, &drain, None, world.now_ms).expect("known brokers");
-    survey.preview().obstacles.into_iter().map(|obstacle| obstacle.text).collect()
+    survey.preview()
+}
+
+fn preview_obstacles(world: &World, drain: &[i32]) -> Vec<String> {
+    preview_of_drain(world, drain).obstacles.into_iter().map(|obstacle| obstacle.text).collect()
 }
 
 #[test]
@@ -425,6 +429,8 @@ fn the_advised_drain_gives_up_possible_last_copies() {
         assert_obstacle(&mut world, command);
         assert_eq!(counts(&world)[..3], [1, 1, 1]);
         assert_eq!(preview_obstacles(&world, lost), [""; 0]);
+        let warnings = preview_of_drain(&world, lost).moves.into_iter().filter_map(|planned| planned.obstacle);
+        assert_eq!(warnings.filter(|warning| warning.contains("gives up any acknowledged records")).count(), 1);
         lost.iter().for_each(|id| set(&mut world, *id, Some(BrokerState::Draining { max_moves: 1 })));
         replicate(&mut world, 10);
         assert!(lost.iter().all(|id| world.image.replica_count(BrokerId(*id)) == 0), "{:?}", counts(&world));
