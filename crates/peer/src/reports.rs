@@ -8,7 +8,7 @@ use tonic::{Code, Request, Response, Status};
 
 use crate::client::{Destination, NodeChannel, unary};
 use crate::server::Routes;
-use crate::{CallError, Plane};
+use crate::{CallError, MAX_MESSAGE_BYTES, Plane};
 
 use messages::reports_client::ReportsClient;
 use messages::reports_server::{Reports, ReportsServer};
@@ -26,7 +26,7 @@ pub fn add_routes(routes: Routes, handler: Arc<dyn ReportsHandler>) -> Routes {
 
 /// `None` for a release without the service.
 pub async fn read(to: &impl Destination, deadline: Duration) -> Result<Option<Bytes>, CallError> {
-    let mut client = ReportsClient::new(NodeChannel::new(to, Plane::Data));
+    let mut client = ReportsClient::new(NodeChannel::new(to, Plane::Data)).max_decoding_message_size(MAX_MESSAGE_BYTES);
     let call = |request| async move {
         match client.read(request).await {
             Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),

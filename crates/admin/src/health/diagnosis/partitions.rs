@@ -95,7 +95,11 @@ fn outage(Offline { cause, wait, is_unlimited }: &Offline, partitions: &[&Partit
     if !is_unlimited {
         let fix = match wait {
             Some(Wait::AbsentReplicas { .. }) => format!("{remedy} Or wait for the election."),
-            _ => format!("{remedy} If the partitions have no leader in a minute, run the doctor again."),
+            Some(_) => format!("{remedy} If the partitions have no leader in a minute, run the doctor again."),
+            None => format!(
+                "{remedy} If the partitions still have no leader in a minute, see \
+                 docs/operate/doctor.md#a-partition-without-a-leader."
+            ),
         };
         return Finding::critical(Check::Partitions, problem, fix).with_remedy(remedy);
     }
