@@ -34,7 +34,8 @@ storage:
   size: 20Gi
   # Empty selects the cluster's default class.
   className: ""
-  # A second volume for each broker's journal, such as 1Gi. Only for a new installation.
+  # A second volume for each broker's journal, such as 1Gi, or 6Gi for thousands of active partitions.
+  # Only for a new installation.
   journalSize: ""
   journalClassName: ""
 
