@@ -196,6 +196,8 @@ async fn alarms(run: &Run) -> turmoil::Result<Vec<String>> {
 fn layout(options: &mut ClusterOptions) {
     options.duration = 1_200 * SECOND;
     options.properties.insert("log.retention.check.interval.ms".to_owned(), SWEEP_INTERVAL.as_millis().to_string());
+    // The producers' timestamps are from 1970.
+    options.properties.insert("log.retention.ms".to_owned(), "-1".to_owned());
     if options.seed % 2 == 1 {
         with_controller(options);
     }
