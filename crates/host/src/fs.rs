@@ -214,6 +214,19 @@ pub fn sync_file_system(path: &Path) -> io::Result<bool> {
     Directory::open(path)?.sync_file_system()
 }
 
+/// Whether [`sync_file_system`] reports a failed writeback. Linux does since 5.8, which also introduced mount ids.
+#[must_use]
+pub fn does_file_system_sync_report_errors() -> bool {
+    #[cfg(not(vltava_sim))]
+    {
+        crate::os::mount_id(Path::new("/")).is_some()
+    }
+    #[cfg(vltava_sim)]
+    {
+        true
+    }
+}
+
 /// Whether [`sync_file_system`] is supported, and would now have little else to write.
 #[must_use]
 pub fn is_file_system_sync_cheap() -> bool {

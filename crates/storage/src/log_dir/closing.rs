@@ -96,7 +96,9 @@ impl Closing<'_> {
 
     fn sync(&self, paths: &[PathBuf]) -> Result<(), StorageError> {
         let LogDir { directory, path: root, .. } = self.log_dir;
-        if paths.is_empty() || (paths.len() > FEW_FILES && directory.sync_file_system().at(root)?) {
+        let is_synced = paths.len() > FEW_FILES && directory.sync_file_system().at(root)?;
+        // Otherwise each file is synced again, which writes nothing but reports its errors.
+        if paths.is_empty() || (is_synced && fs::does_file_system_sync_report_errors()) {
             return Ok(());
         }
         let batch = fs::SyncBatch::new(directory).at(root)?;
