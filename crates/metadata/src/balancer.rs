@@ -24,5 +24,5 @@ pub use messages::{
 };
 pub use settings::{CORDONED_LOG_DIRS, DEFAULT_THROTTLE, Mode, Settings, THROTTLE, check_cordoned, is_cordoned};
 pub use state::{BalancerImage, BalancerRecord, BrokerState, OwnMove, Reason, Rebalance, Vacancy};
-pub(crate) use survey::{Basis, FailedLog, PlannedMove, Purpose, may_hold_last_copy};
+pub(crate) use survey::{Basis, FailedLog, PlannedMove, Purpose, must_keep};
 pub use survey::{Plan, Survey};

@@ -373,21 +373,19 @@ impl Survey {
         self.basis.conditions[&broker] == Condition::Draining
     }
 
-    /// Whether a replica may hold a last copy that no drain has given up.
     fn must_keep(&self, replica: BrokerId, id: TopicPartition, partition: &PartitionImage) -> bool {
-        !self.is_draining(replica) && self.may_hold_last_copy(replica, id, partition)
+        must_keep(&self.image, id, replica, self.report_of_leader(partition), self.is_draining(replica))
     }
 
     fn gives_up_last_copy(&self, PlannedMove { partition: id, to, .. }: &PlannedMove) -> bool {
         self.image.partition(id.topic_id, id.partition).is_some_and(|partition| {
             let mut removed = partition.replicas.iter().filter(|replica| !to.contains(replica));
-            removed.any(|replica| self.may_hold_last_copy(*replica, *id, partition))
+            removed.any(|replica| may_hold_last_copy(&self.image, *id, *replica, self.report_of_leader(partition)))
         })
     }
 
-    fn may_hold_last_copy(&self, replica: BrokerId, id: TopicPartition, partition: &PartitionImage) -> bool {
-        let of_leader = partition.leader.and_then(|leader| self.reports.get(&leader)).map(|report| &**report);
-        may_hold_last_copy(&self.image, id, replica, of_leader)
+    fn report_of_leader(&self, partition: &PartitionImage) -> Option<&LoadReport> {
+        partition.leader.and_then(|leader| self.reports.get(&leader)).map(|report| &**report)
     }
 }
 
@@ -402,11 +400,22 @@ fn imbalance(cluster: &Cluster, goals: &Goals, ids: &[BrokerId]) -> Imbalance {
     Imbalance { moves: moves.len() as u64, sources }
 }
 
+/// Whether a replica may hold a last copy that no drain has given up.
+pub(crate) fn must_keep(
+    image: &ClusterImage,
+    id: TopicPartition,
+    replica: BrokerId,
+    of_leader: Option<&LoadReport>,
+    is_draining: bool,
+) -> bool {
+    !is_draining && may_hold_last_copy(image, id, replica, of_leader)
+}
+
 /// Whether a replica may have acknowledged records that the leader lacks, and could still bring them back. `of_leader`
 /// is the leader's report.
 ///
 /// A replica that is removed all the same sets those records aside if its broker returns.
-pub(crate) fn may_hold_last_copy(
+fn may_hold_last_copy(
     image: &ClusterImage,
     id: TopicPartition,
     replica: BrokerId,

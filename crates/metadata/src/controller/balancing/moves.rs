@@ -4,9 +4,7 @@ use vltava_types::{BrokerId, TopicPartition};
 
 use super::{Balancing, set_vacancy, vacancies};
 use crate::balancer::planner::Disk;
-use crate::balancer::{
-    BalancerRecord, BrokerState, OwnMove, PlannedMove, Reason, Settings, Vacancy, may_hold_last_copy,
-};
+use crate::balancer::{BalancerRecord, BrokerState, OwnMove, PlannedMove, Reason, Settings, Vacancy, must_keep};
 use crate::controller::draft::{Draft, MAX_ABSENCE_MS};
 use crate::controller::elections::partition_update::Election;
 use crate::controller::elections::planned_elections;
@@ -85,8 +83,8 @@ impl Balancing {
             // A new controller waits for the report that may have allowed the move.
             let is_known = of_leader.is_some() || partition.leader.is_none();
             let is_draining = |it| matches!(image.balancer.brokers.get(it), Some(BrokerState::Draining { .. }));
-            let must_keep = |it| !is_draining(it) && may_hold_last_copy(&image, id, *it, of_leader);
-            let may_lose_records = is_known && partition.removing_replicas.iter().any(must_keep);
+            let is_needed = |it| must_keep(&image, id, *it, of_leader, is_draining(it));
+            let may_lose_records = is_known && partition.removing_replicas.iter().any(is_needed);
             if !partition.is_reassigning() && copying.is_empty() {
                 self.completed_moves += 1;
                 forget(draft, id);
