@@ -571,14 +571,18 @@ impl State {
     }
 
     /// Once that leader has committed other records, each replica with the lost ones sets them aside. It also raises an
-    /// alarm, unless the damage has left no trace.
+    /// alarm, and the balancer may not replace it, unless the damage has left no trace.
     fn check_loss_is_noticed(mut self, leader: usize) -> Result<(), String> {
         let is_traceless =
             self.setup.durability == Durability::Flush && matches!(self.damaged, Some((_, Damage::Tail)));
+        let redundant = ElectionState::of(&self.image, self.id).redundant;
         for index in 0..self.brokers.len() {
             let broker = &mut self.brokers[index];
             if !broker.disk.log.starts_with(&self.committed) {
                 continue;
+            }
+            if redundant.contains(&broker_id(index)) && !is_traceless {
+                return Err(format!("broker {} has a last copy, but counts as redundant", index + 1));
             }
             broker.disk.high_watermark = broker.disk.high_watermark.min(broker.disk.log.len());
             if !broker.is_running {
@@ -652,6 +656,7 @@ impl State {
 struct Coverage {
     states: usize,
     quiet_tails: usize,
+    redundant_replicas: usize,
     losses: usize,
 }
 
@@ -668,6 +673,7 @@ fn explore(setup: Setup) -> Result<Coverage, String> {
                 next.check_availability().map_err(explain)?;
             }
             coverage.quiet_tails += usize::from(next.has_kept_quietly);
+            coverage.redundant_replicas += ElectionState::of(&next.image, next.id).redundant.len();
             coverage.losses += usize::from(next.has_lost_records);
             if !next.has_lost_records && seen.insert(next.key()) {
                 queue.push_back(next);
@@ -687,7 +693,7 @@ fn check(durability: Durability) {
         for min_isr in 1..=replicas {
             // Damage multiplies the states, so a run without it can afford one more fault.
             for (has_damage, faults) in [(true, faults), (false, faults + 1)] {
-                let setup = Setup { replicas, min_isr, durability, faults, writes: 1, has_damage, level: 4 };
+                let setup = Setup { replicas, min_isr, durability, faults, writes: 1, has_damage, level: 5 };
                 let Coverage { states, .. } = explore(setup).unwrap_or_else(|violation| panic!("{violation}"));
                 println!("{setup:?}: {states} states");
             }
@@ -710,9 +716,9 @@ fn elections_are_safe_and_live_in_page_cache_mode() {
 fn outages_that_damage_no_disk_raise_no_alarm() {
     let (durability, faults) = (Durability::Flush, faults() + 1);
     let replicas = usize::from(faults.min(3));
-    let setup = Setup { replicas, min_isr: replicas - 1, durability, faults, writes: 2, has_damage: false, level: 4 };
+    let setup = Setup { replicas, min_isr: replicas - 1, durability, faults, writes: 2, has_damage: false, level: 5 };
     let coverage = explore(setup).unwrap_or_else(|violation| panic!("{violation}"));
-    assert!(coverage.quiet_tails > 0, "{coverage:?}");
+    assert!(coverage.quiet_tails > 0 && coverage.redundant_replicas > 0, "{coverage:?}");
 }
 
 #[test]
@@ -724,7 +730,7 @@ fn records_that_a_damaged_leader_lacks_are_set_aside() {
         faults: 2,
         writes: 1,
         has_damage: true,
-        level: 4,
+        level: 5,
     };
     let coverage = explore(setup).unwrap_or_else(|violation| panic!("{violation}"));
     assert!(coverage.losses > 0, "{coverage:?}");
