@@ -80,6 +80,8 @@ pub struct LogDir {
     /// What the marker files said at this start. No other lock is taken under this one.
     facts: Mutex<DirectoryFacts>,
     last_run: Mutex<LastRun>,
+    /// See [`markers::read_unreplicated_tails`].
+    unreplicated_tails: Option<BTreeSet<PartitionName>>,
     /// [`LogDir::mark_other_history`] is not durable yet.
     is_other_history_unwritten: AtomicBool,
     /// Whether the flushed marker exists now. Held while it is removed.
@@ -145,6 +147,7 @@ impl LogDir {
             cleaned: checkpoint(CLEANER_CHECKPOINT)?,
             facts: Mutex::new(facts),
             last_run: Mutex::new(last_run),
+            unreplicated_tails: markers::read_unreplicated_tails(path),
             progress,
             interrupted_moves: Mutex::default(),
             deleted: Mutex::default(),

@@ -16,13 +16,11 @@ from harness.topics import create_topic
 ])
 def test_the_last_leader_returns_late_from_an_outage(make_cluster, acks, ending, reason, alarms):
     cluster = make_cluster(separate_controller=True, broker_session_timeout_ms="6000",
-                           replica_high_watermark_checkpoint_interval_ms="100", **FREQUENT_SWEEPS)
+                           replica_high_watermark_checkpoint_interval_ms="3600000", **FREQUENT_SWEEPS)
     create_topic(cluster, "t", replicas=3, min_insync_replicas=2)
     leader = cluster.leader("t")
     followers = cluster.others(leader)
     append(leader, "t", [b"committed"])
-    checkpoint = leader.data / "replication-offset-checkpoint"
-    wait_for("the checkpoint", lambda: checkpoint.exists() and "t 0 1" in checkpoint.read_text())
 
     for follower in followers:
         follower.pause()

@@ -34,7 +34,7 @@ pub struct ReplicaIntegrity {
 #[non_exhaustive]
 pub struct LastRun {
     pub history: History,
-    /// The broker stopped while a log of the directory had uncommitted records that were acknowledged with `acks=1`.
+    /// The broker stopped while the log may have had uncommitted records that were acknowledged with `acks=1`.
     pub has_unreplicated_tails: bool,
     /// The checkpoint of high watermarks is missing or malformed.
     pub lacks_high_watermarks: bool,

@@ -37,6 +37,11 @@ impl LogDir {
         self.high_watermarks.update(skip_stale(offsets))
     }
 
+    /// For a directory without logs. After a crash, a checkpoint that was never written would count as lost.
+    pub(super) fn create_high_watermark_checkpoint(&self) -> Result<(), StorageError> {
+        ignore_if_full(self.high_watermarks.write([]))
+    }
+
     /// Writes the start epochs and `log-start-offset-checkpoint`, like [`LogDir::checkpoint_high_watermarks`].
     pub fn checkpoint_log_start_offsets<P: Borrow<PartitionName>>(
         &self,

@@ -68,7 +68,8 @@ impl LogDir {
     #[must_use]
     pub fn last_run(&self, partition: &PartitionName) -> LastRun {
         let mut last_run = *self.last_run.lock();
-        last_run.has_unreplicated_tails = self.has_unreplicated_tails();
+        let is_listed = self.unreplicated_tails.as_ref().is_none_or(|listed| listed.contains(partition));
+        last_run.has_unreplicated_tails = is_listed && self.has_unreplicated_tails();
         last_run.history = match last_run.history {
             _ if !self.may_be_of_other_history(partition) => History::Current,
             History::Imported => History::Imported,

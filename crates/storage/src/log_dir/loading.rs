@@ -160,6 +160,9 @@ impl LogDir {
             log_dir.flush_loaded(&mut loaded)?;
             log_dir.remove_failure_marker()?;
             log_dir.record_recovery(&loaded, &failures)?;
+            if loaded.is_empty() && failures.is_empty() {
+                log_dir.create_high_watermark_checkpoint()?;
+            }
             Ok::<_, StorageError>((loaded, failures))
         })
         .await?;

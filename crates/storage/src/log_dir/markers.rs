@@ -9,11 +9,12 @@
 //! | start id | All logs are possibly incomplete if another directory's differs. | It differs from any id. | The same. |
 //! | last epoch | The controller compares it with the last registration. | The disk is outdated. | As if absent. |
 //! | replaced metadata | The marked logs may be of another history. | None is. | – |
-//! | unreplicated tails | Uncommitted records may have been acknowledged with `acks=1`. | None is known to have been. | – |
+//! | unreplicated tails | These logs may have uncommitted `acks=1` records. | None is known to. | Any log may. |
 //!
 //! [`vltava_replication::integrity`] draws the conclusions. [`super::incomplete_logs`] has the order in which the flushed
 //! marker, the marks and the start id are written.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use vltava_host::fs;
@@ -22,8 +23,8 @@ use vltava_replication::integrity::DirectoryFacts;
 use vltava_types::BrokerEpoch;
 
 use super::LogDir;
-use crate::StorageError;
 use crate::error::AtPath;
+use crate::{PartitionName, StorageError};
 
 pub(crate) const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";
 pub(super) const FLUSHED_MARKER_FILE: &str = "vltava-flushed";
@@ -75,10 +76,23 @@ impl LogDir {
         fs::write_atomically(&path, contents.as_bytes()).at(&path)
     }
 
-    /// Records whether the broker stops with uncommitted records that it has acknowledged with `acks=1`.
+    /// Records whether the broker stops with uncommitted records that it has acknowledged with `acks=1`, in any log.
     pub fn set_unreplicated_tails(&self, has_any: bool) -> Result<(), StorageError> {
         let path = self.path.join(UNREPLICATED_TAILS_FILE);
         if has_any { fs::write_atomically(&path, b"") } else { fs::remove_if_present(&path) }.at(&path)
+    }
+
+    /// Like [`LogDir::set_unreplicated_tails`], but names the logs if the disk has room for that.
+    pub fn list_unreplicated_tails(&self, partitions: &[&PartitionName]) -> Result<(), StorageError> {
+        if partitions.is_empty() {
+            return self.set_unreplicated_tails(false);
+        }
+        let path = self.path.join(UNREPLICATED_TAILS_FILE);
+        let list = String::from_iter(partitions.iter().map(|partition| format!("{partition}\n")));
+        match fs::write_atomically(&path, list.as_bytes()).at_or_full(&path) {
+            Err(error) if error.is_full() => self.set_unreplicated_tails(true),
+            written => written,
+        }
     }
 
     /// See [`LogDir::set_unreplicated_tails`].
@@ -105,6 +119,12 @@ impl LogDir {
     pub fn write_last_broker_epoch(&self, epoch: BrokerEpoch) -> Result<(), StorageError> {
         write_last_broker_epoch(&self.path, epoch)
     }
+}
+
+/// The logs that the marker of unreplicated tails names. `None` if it is empty or malformed, and so applies to all.
+pub(super) fn read_unreplicated_tails(log_dir: &Path) -> Option<BTreeSet<PartitionName>> {
+    let list = fs::read_to_string(log_dir.join(UNREPLICATED_TAILS_FILE)).ok()?;
+    list.strip_suffix('\n')?.split('\n').map(|name| name.parse().ok()).collect()
 }
 
 pub(crate) fn write_last_broker_epoch(log_dir: &Path, epoch: BrokerEpoch) -> Result<(), StorageError> {

@@ -163,6 +163,33 @@ async fn an_imported_log_is_told_from_one_of_replaced_metadata() {
     }
 }
 
+#[tokio::test]
+async fn unreplicated_tails_concern_the_listed_logs_or_all() {
+    let directory = directory().await;
+    let tails = async || {
+        let log_dir = open(directory.path(), false).await;
+        names().map(|name| log_dir.last_run(&name).has_unreplicated_tails)
+    };
+    for (listed, expected) in [(&[&names()[1]][..], [false, true]), (&[], [false, false])] {
+        open(directory.path(), false).await.list_unreplicated_tails(listed).expect("written");
+        assert_eq!(tails().await, expected);
+    }
+    for empty_or_malformed in ["", "\n", "t-1", "t-1\nt\n"] {
+        fs::write(directory.path().join("vltava-unreplicated-tails"), empty_or_malformed.as_bytes()).expect("written");
+        assert_eq!(tails().await, [true, true], "{empty_or_malformed:?}");
+    }
+}
+
+#[tokio::test]
+async fn high_watermarks_are_unknown_only_if_their_checkpoint_was_lost() {
+    let directory = directory().await;
+    let are_unknown = async || open(directory.path(), false).await.last_run(&names()[0]).lacks_high_watermarks;
+    assert!(!are_unknown().await);
+    fs::remove_file(directory.path().join("replication-offset-checkpoint")).expect("removed");
+    assert!(are_unknown().await);
+    assert!(are_unknown().await, "a start does not hide the loss");
+}
+
 /// Opens and loads the directories as a broker does. New directories get ids.
 async fn open_all(paths: &[PathBuf]) -> LogManager {
     let (logs, failed) = LogManager::open(paths);

@@ -97,7 +97,7 @@ impl Checkpointer {
         partitions.iter().for_each(|partition| partition.stop_acknowledging_alone());
         // A run that took no roles has settled nothing.
         for disk in self.log_dirs.healthy_disks().filter(|_| !partitions.is_empty()) {
-            report_to_disk(disk, &disk.log_dir.set_unreplicated_tails(has_unreplicated_tail(&partitions, disk)));
+            report_to_disk(disk, &disk.log_dir.list_unreplicated_tails(&unreplicated_tails(&partitions, disk)));
         }
     }
 
@@ -110,7 +110,7 @@ impl Checkpointer {
         }
         let _marking = self.marking_tails.lock();
         let partitions = self.partitions.all();
-        if partitions.is_empty() || has_unreplicated_tail(&partitions, disk) {
+        if partitions.is_empty() || !unreplicated_tails(&partitions, disk).is_empty() {
             return Ok(());
         }
         disk.log_dir.set_unreplicated_tails(false)
@@ -191,8 +191,9 @@ impl Checkpointer {
     }
 }
 
-fn has_unreplicated_tail(partitions: &[Arc<Partition>], disk: &Arc<Disk>) -> bool {
-    partitions.iter().any(|partition| Arc::ptr_eq(&partition.disk(), disk) && partition.has_unreplicated_tail())
+fn unreplicated_tails<'a>(partitions: &'a [Arc<Partition>], disk: &Arc<Disk>) -> Vec<&'a PartitionName> {
+    let on_disk = partitions.iter().filter(|partition| Arc::ptr_eq(&partition.disk(), disk));
+    on_disk.filter(|partition| partition.has_unreplicated_tail()).map(|partition| partition.name()).collect()
 }
 
 /// The recovery points to checkpoint. Syncing their indexes yields to commits and can take long, so logs that were

@@ -48,6 +48,8 @@ const EXEMPTIONS: &[(&str, &str, &str)] = &[
     ("index", "checkpoint_recovery_points: index.sync_data()", "without the index entry, recovery scans the segment"),
     ("directory", "self.recovery_points.update(", OLDER_IS_AS_GOOD),
     ("directory", "self.high_watermarks.update(", OLDER_IS_AS_GOOD),
+    ("directory", "create_high_watermark_checkpoint: ", "it matters only if the power fails before a log is created"),
+    ("replication-offset-checkpoint.tmp", "create_high_watermark_checkpoint: ", "a torn file only raises alarms"),
     ("directory", "self.cleaned.update(", OLDER_IS_AS_GOOD),
     (
         "cleaner-offset-checkpoint.tmp",
