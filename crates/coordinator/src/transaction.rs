@@ -30,6 +30,10 @@ use transitions::Transition;
 const MAX_HOLD_MS: u64 = 1_000;
 const MAX_HELD_REQUESTS: usize = 256;
 
+/// A transaction is aborted a quarter of its timeout late, but at most this late, which is the mean delay of Kafka's periodic
+/// check. librdkafka abandons its records at the same timeout, and is fenced for good unless its own abort comes first.
+const MAX_GRACE_MS: i64 = 5_000;
+
 /// When a timed-out transaction is aborted again if the log refused the record.
 const ABORT_RETRY_MS: u64 = 500;
 
@@ -359,7 +363,9 @@ impl TransactionConfig {
 /// The start may be from another broker's clock. Even if that is ahead, no more than the whole timeout remains.
 fn timeout_deadline_ms(metadata: &TransactionMetadata, now: Now) -> u64 {
     let elapsed_ms = now.wall_clock.value().saturating_sub(metadata.start.value()).max(0);
-    now.monotonic_ms + u64::try_from(i64::from(metadata.timeout_ms).saturating_sub(elapsed_ms)).unwrap_or(0)
+    let timeout_ms = i64::from(metadata.timeout_ms);
+    let limit_ms = timeout_ms + (timeout_ms / 4).min(MAX_GRACE_MS);
+    now.monotonic_ms + u64::try_from(limit_ms.saturating_sub(elapsed_ms)).unwrap_or(0)
 }
 
 fn reply(token: Token, outcome: Outcome<TransactionResponse>) -> Decision<TransactionCoordinator> {

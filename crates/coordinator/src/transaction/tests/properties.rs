@@ -58,7 +58,7 @@ proptest! {
                 }
             }
         }
-        for command in ["heal", "wait 5000", "written"] {
+        for command in ["heal", "wait 6250", "written"] {
             world.run(command);
         }
         let history = replicated(&world);

@@ -157,7 +157,7 @@ fn a_timeout_counts_from_the_start_and_outlasts_failures() {
          wait 4000
          add 1/0 1 -> done
          failover
-         wait 999
+         wait 2249
          refuse
          commit 1/0 -> COORDINATOR_NOT_AVAILABLE
          wait 1
@@ -167,6 +167,16 @@ fn a_timeout_counts_from_the_start_and_outlasts_failures() {
          commit 1/0 -> PRODUCER_FENCED
          commit 1/0 v2 -> INVALID_TXN_STATE
          init 1/0 -> 1/1",
+    );
+}
+
+#[test]
+fn a_producer_that_aborts_just_after_the_timeout_is_not_fenced() {
+    check(
+        0,
+        "add 1/0 0 -> done
+         wait 6249
+         abort 1/0 -> 1/0, abort markers 1/0 [0]",
     );
 }
 
@@ -190,7 +200,7 @@ fn a_timeout_at_the_last_epoch_changes_the_producer_id() {
     check(
         32766,
         "add 1/32766 0 v2 -> done
-         wait 5000 -> abort markers 1/32767 [0]
+         wait 6250 -> abort markers 1/32767 [0]
          written
          abort 1/32766 v2 -> 2/0",
     );

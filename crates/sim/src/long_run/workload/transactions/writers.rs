@@ -67,10 +67,10 @@ impl Writer<'_> {
             6..8 => {}
             // Only the timeout aborts it.
             8 => self.id = format!("writer-{:?}-{transaction}", self.version),
-            // The commit races with the timeout.
+            // The commit races with the coordinator's abort, which is a quarter of the timeout late.
             9 => {
                 let jitter = Duration::from_millis(self.random.below(500));
-                tokio::time::sleep(TRANSACTION_TIMEOUT - jitter).await;
+                tokio::time::sleep(TRANSACTION_TIMEOUT * 5 / 4 - jitter).await;
                 commit(context, current, transaction).await?;
             }
             10..12 => {
