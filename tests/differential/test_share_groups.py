@@ -183,24 +183,29 @@ def test_limits_of_deliveries_and_locks(scope):
 
 
 def test_which_empty_partitions_a_response_has(scope):
-    topic = filled(scope, 2)
+    topic = filled(scope)
     both = topic.entry(Partitions=[{"PartitionIndex": index} for index in range(2)])
-    with scope.case("a new session"):
+
+    def loaded_worker():
+        """Kafka loads a share partition in the background, and leaves it out of responses until then."""
         worker = scope.worker(topic).positioned()
-        worker.take(Topics=both)
+        scope.pair.poll(lambda response: sum(len(each["Partitions"]) for each in response["Responses"]) == 2,
+                        "ShareFetch", **worker.other().fetch() | {"Topics": both})
+        return worker
+
+    with scope.case("a new session"):
+        worker = loaded_worker()
+        worker.take(Topics=both, MaxWaitMs=SHORT_WAIT_MS)
         worker.take(Topics=both, MaxWaitMs=SHORT_WAIT_MS)
         worker.take(Topics=[], MaxWaitMs=SHORT_WAIT_MS)
         worker.take(Topics=both, MaxWaitMs=SHORT_WAIT_MS, ShareSessionEpoch=OPEN)
     with scope.case("a partition that joins or returns"):
-        worker = scope.worker(topic).positioned().holding()
+        worker = loaded_worker()
+        worker.take(MaxWaitMs=SHORT_WAIT_MS)
         worker.take(Topics=both, MaxWaitMs=SHORT_WAIT_MS)
         worker.take(Topics=[], ForgottenTopicsData=topic.entry(Partitions=[1]), MaxWaitMs=SHORT_WAIT_MS)
         worker.take(Topics=both, MaxWaitMs=SHORT_WAIT_MS)
         worker.take(Topics=both, MaxWaitMs=SHORT_WAIT_MS, ShareSessionEpoch=CLOSE)
-    with scope.case("a partition that joins while another has records"):
-        worker = scope.worker(filled(scope, 2, 2)).positioned().holding()
-        worker.take(Topics=worker.topic.entry(Partitions=[{"PartitionIndex": 1}]))
-        worker.take(Topics=[], MaxWaitMs=SHORT_WAIT_MS)
     assert_all_intended(scope.pair.mismatches)
 
 

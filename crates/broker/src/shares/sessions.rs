@@ -163,8 +163,8 @@ impl Session {
         self.partitions.lock().keys().copied().collect()
     }
 
-    /// Returns the partitions that a response has in addition to `fetched`. As in Kafka, only one without records lists the
-    /// new partitions, and those of the opening request get no second chance.
+    /// Returns the partitions that a response has in addition to `fetched`. As in Kafka while it loads them, only one without
+    /// records lists the new partitions, and those of the opening request get no second chance.
     pub fn on_response(
         &self,
         fetched: &[TopicPartition],
