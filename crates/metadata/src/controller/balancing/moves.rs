@@ -82,8 +82,8 @@ impl Balancing {
             let of_leader = partition.leader.and_then(|leader| draft.load(leader));
             // A new controller waits for the report that may have allowed the move.
             let is_known = of_leader.is_some() || partition.leader.is_none();
-            let is_draining = |it| matches!(image.balancer.brokers.get(it), Some(BrokerState::Draining { .. }));
-            let is_needed = |it| must_keep(&image, id, *it, of_leader, is_draining(it));
+            let is_draining = |it| matches!(image.balancer.brokers.get(&it), Some(BrokerState::Draining { .. }));
+            let is_needed = |it: &BrokerId| must_keep(&image, id, *it, of_leader, is_draining(*it));
             let may_lose_records = is_known && partition.removing_replicas.iter().any(is_needed);
             if !partition.is_reassigning() && copying.is_empty() {
                 self.completed_moves += 1;
