@@ -122,13 +122,16 @@ def test_voters_brokers_and_partitions(tmp_path):
         cluster.start()
         follow(wait_for("the advice to elect",
                         lambda: [row for row in findings(shell) if "elect unclean" in (row["command"] or "")])[0])
-        wait_for("only a note", lambda: [row["severity"] for row in findings(shell)] == ["note"])
+        wait_for("only notes", lambda: [row["severity"] for row in findings(shell)] == ["note"] * 2)
         done = shell.run("doctor", code=None)
         assert "only one replica, so one failed disk can lose records: alone-0, moved-0" in done.stdout
+        assert "one restart stops acks=all writes: pair\n" in done.stdout
         if "is nearly full" not in done.stdout:
             assert done.returncode == 0 and done.stdout.endswith("No problem found. All checks ran.\n"), done
         shell.run("reassign move alone 0 --replicas 4,1")
         shell.run("reassign move moved 0 --replicas 1,2")
+        for topic in ("alone", "moved", "pair"):
+            shell.run(f"configs set topic {topic} min.insync.replicas=1")
         wait_healthy(shell)
 
         for topic in ("alone", "pair", "triple"):

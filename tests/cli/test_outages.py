@@ -46,7 +46,8 @@ ARGUMENTS = {
     "quotas set": ["--user alice producer_byte_rate=1"], "quotas unset": ["--user alice"],
     "reassign move": ["t 0 --replicas 1,2"], "reassign cancel": ["t 0"], "elect": ["preferred"],
     "features downgrade": ["transaction.version=1"], "brokers drain": ["3"], "producers": ["t"],
-    "brokers maintenance": ["3"], "brokers activate": ["3"], "balancer unpin": ["t"],
+    "brokers maintenance": ["3"], "brokers activate": ["3"], "brokers can-stop": ["3"],
+    "balancer unpin": ["t"],
     "schemas get": ["s"], "schemas compatibility": ["s"], "schemas delete": ["s"],
     "schemas register": ["s string.avsc"], "schemas check": ["s string.avsc"],
     "set-aside adopt": ["ITEM --topic t"],
@@ -202,7 +203,7 @@ def test_a_lost_quorum(tmp_path, lines):
     assert VIEWS <= {line for line, done in results.items() if done.returncode == 0}
     assert results.pop("brokers rebalance --dry-run").returncode == 0
     changes = ("produce", "consume", "perf", "topics create", "topics delete", "configs set",
-               "brokers re", "brokers dr", "brokers ma", "brokers ac", "balancer", "set-aside")
+               "brokers re", "brokers dr", "brokers ma", "brokers ac", "brokers can-stop", "balancer", "set-aside")
     assert [line for line, done in results.items() if line.startswith(changes) and done.returncode == 0] == []
     assert json.loads(results["brokers"].stdout)[0].keys() == json.loads(healthy.stdout)[0].keys()
     assert json.loads(results["doctor"].stdout)[0]["check"] == "quorum" and results["doctor"].returncode == 1

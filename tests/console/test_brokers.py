@@ -6,6 +6,7 @@ from playwright.sync_api import expect
 
 from console.pages import click, row, visit
 from harness.processes import REPLICATED, wait_for
+from harness.topics import create_topic
 
 
 @pytest.mark.long
@@ -55,3 +56,11 @@ def test_another_brokers_configs_are_shown_and_changed(page, new_cluster):
     expect(page.get_by_role("alert")).to_have_text(f"Broker {other.node_id} is down.")
     visit(page, own, "broker?id=9")
     expect(page.get_by_role("alert")).to_have_text("The cluster has no broker 9.")
+
+
+def test_the_only_broker_cannot_stop(page, cluster, broker):
+    create_topic(cluster, "a-needed-topic")
+    visit(page, broker, "broker?id=1")
+    page.get_by_role("link", name="Stopping").click()
+    expect(row(page, "quorum")).to_have_text(["the metadata quorum would be lost: 0 of 1 voters would be left"])
+    expect(row(page, "a-needed-topic")).to_contain_text("would be offline in partition 0")

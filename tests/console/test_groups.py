@@ -5,7 +5,8 @@ import subprocess
 import time
 
 import pytest
-from confluent_kafka import Consumer, KafkaException, Producer
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient
 from playwright.sync_api import expect
 
 from console.pages import click, commit, committed, request, row, visit
@@ -101,3 +102,20 @@ def test_a_marker_is_no_lag_and_an_open_transaction_can_be_aborted(page, cluster
     page.get_by_label("Committed only").check()
     expect(values).to_have_text(["kept"])
     expect(page.get_by_role("progressbar")).to_have_count(0)
+
+
+def test_missed_records_and_the_time_until_retention(page, cluster, broker):
+    create_topic(cluster, "expiring", 2, retention_ms=str(10 * 3_600_000))
+    written = int(time.time() - 3.5 * 3600) * 1000
+    produce(cluster, "expiring", ({"value": "x", "partition": index % 2, "timestamp": written} for index in range(20)))
+    commit(cluster, "expiring", "expiring", [2, 2])
+    visit(page, broker, "group?name=expiring")
+    missed, expiry = (page.locator(".tile").filter(has_text=label) for label in ("Missed", "Expires in"))
+    expect(expiry).to_contain_text(re.compile(r"6 h \d+ min"))
+    expect(missed.locator("strong")).to_have_text("0")
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+    for deleted in admin.delete_records([TopicPartition("expiring", 1, 7)]).values():
+        deleted.result(60)
+    page.reload()
+    expect(missed).to_contain_text("5records deleted unread in expiring-1")
+    expect(expiry).to_contain_text("now")

@@ -1,6 +1,7 @@
 //! What is wrong with a cluster or puts it at risk, worst first, with the commands that fix it.
 //!
 //! [`collect`] takes a snapshot of the cluster, its [`Facts`], and changes nothing. The [`Verdict`] is a pure function of them.
+//! [`check_stop`] takes a smaller one, and says what would suffer if some nodes stopped.
 //!
 //! Invariant: only the [`Verdict`] calls a cluster healthy. The doctor and the console present it.
 
@@ -8,9 +9,11 @@ mod collection;
 mod diagnosis;
 mod facts;
 mod finding;
+mod stopping;
 mod verdict;
 
-pub use collection::{MAX_TRANSACTION_AGE_SECONDS, Target, collect};
+pub use collection::{MAX_TRANSACTION_AGE_SECONDS, Target, check_stop, collect};
 pub use facts::{Check, Facts};
 pub use finding::{Finding, Severity};
+pub use stopping::{Effect, Harm, StopError, StopImpact};
 pub use verdict::Verdict;

@@ -5,9 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::iter::Sum;
+use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 use vltava_client::Admin;
 use vltava_client::admin::{Partition, ShareOffsets, SharePartition};
 use vltava_host::clock;
@@ -93,18 +94,25 @@ impl Lags {
     pub async fn measure(admin: &mut Admin, progress: &Progress, ends: Offsets) -> Self {
         let names: Vec<String> = progress.topics().into_iter().cloned().collect();
         let topics = admin.topics(Some(&names)).await.unwrap_or_default();
-        let (mut lags, mut times) = (Self::new(&topics, ends, clock::now().value()), RecordTimes::default());
-        lags.add(progress, false, &times);
-        while let Some(requests) = lags.requests() {
+        let (mut lags, limit) = (Self::new(&topics, ends, clock::now().value()), admin.time_left());
+        lags.fetch(admin, progress, false, limit).await;
+        lags
+    }
+
+    /// Fetches what [`Lags::add`] plans, for at most `limit`.
+    pub(crate) async fn fetch(&mut self, admin: &mut Admin, progress: &Progress, with_time: bool, limit: Duration) {
+        let (deadline, mut times) = (Instant::now() + limit, RecordTimes::default());
+        self.add(progress, with_time, &times);
+        while Instant::now() < deadline
+            && let Some(requests) = self.requests()
+        {
             let mut responses = Vec::new();
             for (leader, request) in requests {
-                let fetched =
-                    timeout(admin.time_left(), admin.client().call_broker(leader, FETCH_VERSION, &request)).await;
+                let fetched = timeout_at(deadline, admin.client().call_broker(leader, FETCH_VERSION, &request)).await;
                 responses.extend(fetched.into_iter().flatten());
             }
-            lags.on_responses(responses, &mut times);
+            self.on_responses(responses, &mut times);
         }
-        lags
     }
 
     /// `ends` are the high watermarks that are known.
@@ -127,7 +135,7 @@ impl Lags {
             let Some(position) = self.position(partition, committed.offset).filter(|_| records > 0) else { continue };
             if let Some(&timestamp) = times.0.get(&position) {
                 self.unread.insert(position, Unread::Record { timestamp });
-            } else if with_time || records <= MAX_TRAILING_MARKERS {
+            } else if (with_time || records <= MAX_TRAILING_MARKERS) && !self.unread.contains_key(&position) {
                 self.wanted.entry(partition.clone()).or_default().insert(committed.offset);
             }
         }
@@ -199,6 +207,10 @@ impl Lags {
 
     pub fn end(&self, partition: &Partition) -> Option<i64> {
         self.ends.get(partition).copied()
+    }
+
+    pub(crate) fn leaders(&self) -> impl Iterator<Item = (&Partition, i32)> {
+        self.leaders.iter().map(|(partition, (_, leader))| (partition, *leader))
     }
 
     fn position(&self, partition: &Partition, offset: i64) -> Option<Position> {

@@ -40,6 +40,8 @@ pub mod records;
 pub mod reset;
 #[cfg(feature = "tools")]
 pub mod restore;
+#[cfg(feature = "tools")]
+pub mod retention;
 pub mod rpc;
 #[cfg(feature = "tools")]
 pub mod schemas;

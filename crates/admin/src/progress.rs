@@ -3,7 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_client::admin::{ByPartition, Committed, Partition, ShareOffsets};
-use vltava_client::{Admin, AdminError};
+use vltava_client::{Admin, AdminError, ApiError};
+use vltava_protocol::make;
+use vltava_protocol::messages::OffsetFetchRequest;
+use vltava_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use vltava_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
+
+/// The version for [`offset_fetch`].
+pub const OFFSET_FETCH_VERSION: i16 = 8;
 
 pub type Offsets = BTreeMap<Partition, i64>;
 
@@ -83,4 +90,23 @@ impl OffsetKind {
             Self::Share => admin.alter_share_offsets(group, offsets).await,
         }
     }
+}
+
+/// A request for all offsets of several groups of one coordinator.
+pub fn offset_fetch(groups: &[&str]) -> OffsetFetchRequest {
+    let all = |id: &&str| make!(OffsetFetchRequestGroup { group_id: (*id).into(), member_epoch: -1, topics: None });
+    make!(OffsetFetchRequest { groups: groups.iter().map(all).collect() })
+}
+
+/// One group's part of the response to [`offset_fetch`].
+pub fn committed_offsets(group: &OffsetFetchResponseGroup) -> Result<BTreeMap<Partition, Committed>, ApiError> {
+    ApiError::check(group.error_code, None)?;
+    let mut offsets = BTreeMap::new();
+    for topic in &group.topics {
+        for found in topic.partitions.iter().filter(|it| it.error_code == 0 && it.committed_offset >= 0) {
+            let committed = Committed { offset: found.committed_offset, leader_epoch: found.committed_leader_epoch };
+            offsets.insert((topic.name.to_string(), found.partition_index), committed);
+        }
+    }
+    Ok(offsets)
 }

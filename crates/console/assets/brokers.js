@@ -1,11 +1,11 @@
-// Brokers: the list, and one broker's configs and log directories.
+// Brokers: the list, and one broker's configs, log directories and whether it can stop.
 
 import { get, post } from "./api.js";
 import { configsTab } from "./configs.js";
 import { h, render } from "./dom.js";
-import { UNKNOWN, bytes, count } from "./format.js";
+import { UNKNOWN, bytes, count, time } from "./format.js";
 import {
-  badge, brokerChip, brokerColor, field, heading, href, live, notice, select, table, tabs, tile,
+  badge, brokerChip, brokerColor, button, field, heading, href, live, notice, pagedTable, select, table, tabs, tile,
 } from "./widgets.js";
 
 const IDLE = { leaders: 0, replicas: 0, inSync: 0 };
@@ -19,7 +19,7 @@ export function brokerPage(view) {
   const title = heading(`Broker ${id}`, { parent: "Brokers" });
   if (!/^\d{1,10}$/.test(id)) return [title, notice("a broker's id is a number", "bad")];
   const summary = watching(view, () => brokerSummary(view.monitor, Number(id)));
-  return [title, summary, tabs(view, { id }, { Configuration: brokerConfigsTab, Storage: storageTab })];
+  return [title, summary, tabs(view, { id }, { Configuration: brokerConfigsTab, Storage: storageTab, Stopping: stoppingTab })];
 }
 
 /** `columns` follow the usual ones. */
@@ -91,4 +91,20 @@ function storageTab(view) {
       "#Volume": ({ total }) => bytes(total),
     }, "The broker reports no log directory."));
   });
+}
+
+function stoppingTab(view) {
+  const { id } = view.parameters;
+  const answer = live(view, 0, async () => {
+    const { harms, gaps } = await get("broker/can-stop", { id }, view.signal);
+    return [
+      harms.length > 0 && notice(`do not stop broker ${id} now, unless the following is acceptable`, "bad"),
+      harms.length + gaps.length === 0 &&
+        notice(`broker ${id} can stop: no topic would suffer, and the quorum keeps its majority`, "good"),
+      gaps.map((gap) => notice(gap)),
+      harms.length > 0 && h("div.card", pagedTable(view, answer.refresh, harms, { "After a stop": (harm) => harm })),
+      h("p.muted", "The answer of ", h("code", `vltava brokers can-stop ${id}`), ` at ${time(Date.now()).slice(0, 19)}.`),
+    ];
+  });
+  return [answer, h("div.row", button("Check again", answer.refresh))];
 }

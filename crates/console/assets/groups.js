@@ -10,6 +10,9 @@ import {
   select, stateBadge, table, tile, toast, topicLink,
 } from "./widgets.js";
 
+/** Each look at retention logs in again, and may be denied. The audit log records both. */
+const RETENTION_MS = 30_000;
+
 export const PLACES = [["earliest", "Earliest"], ["latest", "Latest"], ["offset", "An offset"], ["time", "A time"]];
 
 export function groupsPage(view) {
@@ -31,15 +34,22 @@ export function groupsPage(view) {
 
 export function groupPage(view) {
   const name = view.parameters.name ?? "";
+  let [retention, retentionDue] = [null, 0];
+  const loadRetention = async () => {
+    retentionDue = performance.now() + RETENTION_MS;
+    retention = await get("group/retention", { name }, view.signal).then((found) => found.partitions, () => null);
+    if (!view.signal.aborted) await content.refresh();
+  };
   const actions = offered(view, "group", name, (offers, group) => group && [
     offers.delete && changeButton("Delete group", () => deleteGroup(name), { class: "danger", ...whileEmpty(group) }),
     offers.reset && group.has_offsets && group.topics.length > 0 &&
-      changeButton("Reset offsets", () => resetOffsets(name, group.topics, content.refresh), { class: "primary", ...whileEmpty(group) }),
+      changeButton("Reset offsets", () => resetOffsets(name, group.topics, loadRetention), { class: "primary", ...whileEmpty(group) }),
   ]);
   const content = live(view, 1500, async () => {
     const { group, coordinator, partitions, lag, lag_ms } = await get("group", { name }, view.signal);
     if (group.kind === "share") location.replace(href("queue", { name }));
     actions.update({ ...group, topics: [...new Set(partitions.map((row) => row.topic))] });
+    if (group.has_offsets && performance.now() >= retentionDue) loadRetention();
     const unread = ({ topic, partition, offset }) =>
       href("topic", { name: topic, partition: String(partition), from: "offset", at: offset });
     return [
@@ -47,7 +57,8 @@ export function groupPage(view) {
         tile("State", group.state, `coordinated by broker ${coordinator}`),
         tile("Members", count(group.members.length), [group.kind, group.assignor].filter(Boolean).join(", ")),
         group.has_offsets && tile("Lag in records", count(lag), `in ${plural(partitions.length, "partition")}`),
-        group.has_offsets && tile("Lag in time", duration(lag_ms), "age of the oldest unread record")),
+        group.has_offsets && tile("Lag in time", duration(lag_ms), "age of the oldest unread record"),
+        group.has_offsets && retentionTiles(retention)),
       group.has_offsets && card("Offsets", pagedTable(view, content.refresh, partitions, {
         Topic: (row) => topicLink(row.topic),
         "#Partition": (row) => row.partition,
@@ -61,6 +72,25 @@ export function groupPage(view) {
     ];
   });
   return [heading(name, { parent: "Groups", actions }), content];
+}
+
+/** `rows` is null until it has loaded. */
+function retentionTiles(rows) {
+  if (!rows) return [tile("Missed", UNKNOWN), tile("Expires in", UNKNOWN)];
+  const label = (row) => `${row.topic}-${row.partition}`;
+  const overtaken = rows.filter((row) => Number(row.missed) > 0);
+  const missed = overtaken.reduce((sum, row) => sum + BigInt(row.missed), 0n);
+  const [first] = rows.filter((row) => row.expires_in_ms != null).sort((a, b) => a.expires_in_ms - b.expires_in_ms);
+  const unknown = rows.filter((row) => !row.is_expiry_known).length;
+  const notes = [first && `at the earliest, in ${label(first)}`, unknown > 0 && `unknown in ${plural(unknown, "partition")}`];
+  const isNow = first?.expires_in_ms === "0";
+  return [
+    missed > 0n
+      ? tile("Missed", count(missed), `records deleted unread in ${some(overtaken.map(label))}`, "bad")
+      : tile("Missed", rows.some((row) => row.missed == null) ? UNKNOWN : "0", "records deleted unread"),
+    tile("Expires in", isNow ? "now" : duration(first?.expires_in_ms),
+      notes.filter(Boolean).join("; ") || "retention threatens no unread record", isNow && "warn"),
+  ];
 }
 
 /** `ids` are further columns that identify a member. */

@@ -31,7 +31,7 @@ const DESCRIBE_CLUSTER_VERSION: i16 = 2;
 const LIST_OFFSETS_VERSION: i16 = 7;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-const READ_TIMEOUT: Duration = Duration::from_secs(5);
+pub const READ_TIMEOUT: Duration = Duration::from_secs(5);
 const EXAMINATION_TIMEOUT: Duration = Duration::from_secs(10);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 

@@ -1,14 +1,17 @@
 //! A group's partitions, with their offsets and their members.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use tokio::time::timeout;
 use vltava_client::admin::{LATEST, Partition};
 use vltava_client::{Admin, AdminError};
 
 use super::{Group, Kind, Member};
 use crate::lag::{Lag, Lags};
 use crate::progress::{OffsetKind, Offsets, Progress};
+use crate::retention::logs::{self, Logs};
+use crate::retention::{Expiry, Outlook};
 
 /// One partition that a group has offsets for or consumes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -62,11 +65,24 @@ impl Group {
         Ok(self.rows(&progress, |partition| ends.get(partition).copied()))
     }
 
-    /// As [`Group::offsets`], and may fetch records.
-    pub async fn lags(&self, admin: &mut Admin, name: &str) -> Result<Vec<(Row, Lag)>, AdminError> {
+    /// As [`Group::offsets`], and may fetch records. What the user may not see, or a leader does not say, is unknown.
+    pub async fn outlooks(&self, admin: &mut Admin, name: &str) -> Result<Vec<(Row, Lag, Outlook)>, AdminError> {
         let (progress, ends) = self.progress(admin, name).await?;
-        let lags = Lags::measure(admin, &progress, ends).await;
-        Ok(self.rows_with_lag(&progress, &lags))
+        let mut lags = Lags::measure(admin, &progress, ends).await;
+        let logs = timeout(admin.time_left() / 2, read_logs(admin, &progress, &lags)).await;
+        let logs = logs.ok().and_then(Result::ok).unwrap_or_default();
+        if let Progress::Committed(offsets) = &progress {
+            let mut limited = offsets.clone();
+            limited.retain(|it, _| logs.get(it).and_then(|log| log.retention).is_some_and(|it| it.has_limit()));
+            // These fetches grow with the partitions that are behind, so they get only a part of the time.
+            let limit = admin.time_left() / 3;
+            lags.fetch(admin, &Progress::Committed(limited), true, limit).await;
+        }
+        let with_outlook = |(row, lag): (Row, Lag)| {
+            let outlook = outlook(&row, lag, &progress, &logs);
+            (row, lag, outlook)
+        };
+        Ok(self.rows_with_lag(&progress, &lags).into_iter().map(with_outlook).collect())
     }
 
     pub fn rows_with_lag(&self, progress: &Progress, lags: &Lags) -> Vec<(Row, Lag)> {
@@ -86,4 +102,23 @@ impl Group {
         let ends = admin.list_offsets(&wanted).await?.into_iter();
         Ok((progress, ends.filter_map(|(partition, end)| Some((partition, end.ok()?))).collect()))
     }
+}
+
+async fn read_logs(admin: &mut Admin, progress: &Progress, lags: &Lags) -> Result<Logs, AdminError> {
+    let answering = lags.leaders().filter(|(partition, _)| lags.end(partition).is_some());
+    let leaders = BTreeMap::from_iter(answering.map(|(partition, leader)| (partition.clone(), leader)));
+    let retentions = logs::retentions(admin, &Vec::from_iter(progress.topics().into_iter().cloned())).await?;
+    logs::read(admin, &leaders, &retentions).await
+}
+
+fn outlook(row: &Row, lag: Lag, progress: &Progress, logs: &Logs) -> Outlook {
+    let partition = (row.topic.clone(), row.partition);
+    let Some(offset) = row.offset else { return Outlook::default() };
+    let log = logs.get(&partition);
+    let missed = match progress {
+        Progress::Committed(_) => log.map(|log| log.missed(offset)),
+        // A queue's start offset follows the log start, and its leader counts what that skips.
+        Progress::Share(all) => all.partitions.get(&partition).and_then(|it| it.details.as_ref()).map(|it| it.deleted),
+    };
+    Outlook { missed, expiry: log.map_or(Expiry::Unknown, |log| log.expiry(offset, lag)) }
 }

@@ -1,8 +1,10 @@
 //! Asks a cluster for the facts, within one time limit. Brokers are asked in parallel, so that one that hangs hides no other.
 
 mod broker;
+mod consumers;
 mod groups;
 mod reports;
+mod stopping;
 mod transactions;
 
 use std::collections::BTreeSet;
@@ -23,7 +25,10 @@ use crate::lookup::topic_name;
 use crate::mirrors::MirrorAdmin;
 use crate::mirrors::status::MirrorStatus;
 use crate::moves::throttles::{DIRECTORY_RATE, FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS};
+use crate::retention::Retention;
 use crate::tiering::{Status, TIERED_STORAGE};
+
+pub use stopping::check_stop;
 
 const DESCRIBE_CLUSTER: &str = "Describe on the cluster";
 const DESCRIBE_CLUSTER_CONFIGS: &str = "DescribeConfigs on the cluster";
@@ -33,6 +38,7 @@ const DESCRIBE_TOPIC_CONFIGS: &str = "DescribeConfigs on all topics";
 const TOPICS_PER_REQUEST: usize = 200;
 
 /// `ConfigSource` on the wire.
+const DYNAMIC_TOPIC_CONFIG: i8 = 1;
 const DYNAMIC_BROKER_CONFIG: i8 = 2;
 const DYNAMIC_DEFAULT_BROKER_CONFIG: i8 = 3;
 
@@ -115,6 +121,7 @@ pub async fn collect(connected: Result<&mut Admin, String>, target: &Target) -> 
     explain_refusals(&mut facts);
     hidden_topics(admin, &mut facts).await;
     transactions::examine(admin, open, target.max_transaction_age, &mut facts).await;
+    Box::pin(consumers::examine(admin, &mut facts)).await;
     facts
 }
 
@@ -307,6 +314,10 @@ async fn configs(admin: &mut Admin, facts: &mut Facts) {
         Ok(configs) => facts.default_throttles = throttle_rates(&configs, DYNAMIC_DEFAULT_BROKER_CONFIG),
         Err(error) => facts.add_gap(Check::Throttles, "the brokers' defaults", cause(error, DESCRIBE_CLUSTER_CONFIGS)),
     }
+    topic_configs(admin, facts).await;
+}
+
+async fn topic_configs(admin: &mut Admin, facts: &mut Facts) {
     let topics: BTreeSet<&String> = facts.partitions.keys().map(|(topic, _)| topic).collect();
     let topics: Vec<_> = topics.into_iter().map(|topic| (ConfigResourceType::Topic, topic.clone())).collect();
     let mut missed = vec![];
@@ -358,13 +369,21 @@ fn value<'a>(configs: &'a [DescribeConfigsResourceResult], name: &str) -> &'a st
 fn topic_config(topic: &DescribeConfigsResult) -> TopicConfig {
     let value = |name: &str| value(&topic.configs, name);
     let throttles = [LEADER_REPLICAS, FOLLOWER_REPLICAS].into_iter().filter(|name| !value(name).is_empty());
+    let lags = value("min.compaction.lag.ms").parse().ok().zip(value("max.compaction.lag.ms").parse().ok());
+    let overrides = topic.configs.iter().filter(|config| config.config_source == DYNAMIC_TOPIC_CONFIG);
+    let retention = Retention::of(&topic.configs);
     TopicConfig {
+        compaction_lags_ms: lags.filter(|_| value("cleanup.policy").contains("compact")),
+        overrides: overrides
+            .filter_map(|config| Some((config.name.to_string(), config.value.as_ref()?.to_string())))
+            .collect(),
         min_insync_replicas: value("min.insync.replicas").parse().unwrap_or(1),
         deletable_segment_bytes: value("segment.bytes")
             .parse()
             .ok()
             .filter(|_| value("cleanup.policy").contains("delete")),
-        is_tiered: value("remote.storage.enable").trim().eq_ignore_ascii_case("true"),
+        is_tiered: retention.is_tiered,
+        retention,
         throttles: throttles.map(str::to_owned).collect(),
     }
 }

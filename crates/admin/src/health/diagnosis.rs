@@ -2,6 +2,7 @@
 
 mod backup;
 mod balancer;
+mod groups;
 mod maintenance;
 mod nodes;
 mod partitions;
@@ -36,9 +37,11 @@ pub fn diagnose(facts: &Facts) -> Vec<Finding> {
         partitions::outages,
         partitions::replication,
         redundancy::single_copies,
+        redundancy::no_spare_replica,
         redundancy::racks,
         schemas::topic,
         partitions::transactions,
+        groups::retention,
         queues,
         streams_groups,
         partitions::reassignments,
@@ -79,6 +82,7 @@ fn defer_to_quorum(finding: &mut Finding, quorum: &Quorum) {
         | Check::Nodes
         | Check::Transactions
         | Check::TieredStorage
+        | Check::Groups
         | Check::Queues
         | Check::Streams
         | Check::Mirrors

@@ -1,14 +1,20 @@
 //! What the doctor has learned of a cluster. What it could not learn is in [`Facts::gaps`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_client::admin::{FeatureLevels, Partition, ShareOffsets};
 use vltava_security::tls::CertificateInfo;
 
 use crate::balancer;
 use crate::mirrors::status::MirrorStatus;
+use crate::progress::Offsets;
 use crate::reports::Report;
+use crate::retention::Retention;
+use crate::retention::logs::Logs;
 use crate::tiering::Status;
+
+/// A group that has read everything can still be this far behind, by the marker of the last transaction.
+const TRAILING_MARKER: i64 = 1;
 
 #[derive(Debug, Default)]
 pub struct Facts {
@@ -25,6 +31,9 @@ pub struct Facts {
     pub default_throttles: Vec<String>,
     /// Only those that have been open for too long.
     pub transactions: Vec<Transaction>,
+    pub groups: Vec<ConsumerGroup>,
+    /// The partitions in which a group has an offset.
+    pub logs: Logs,
     pub client_certificates: Vec<CertificateInfo>,
     pub mirrors: Vec<MirrorStatus>,
     /// `None` also in a cluster without a balancer.
@@ -66,6 +75,7 @@ pub enum Check {
     Nodes,
     Partitions,
     Transactions,
+    Groups,
     Queues,
     Streams,
     Mirrors,
@@ -146,6 +156,8 @@ pub struct Directory {
     pub space: Option<(i64, i64)>,
     /// The size of each topic's largest replica.
     pub largest_replicas: BTreeMap<String, i64>,
+    /// The total size of each topic's replicas.
+    pub topic_bytes: BTreeMap<String, i64>,
     /// Whether a replica is being moved here from another directory.
     pub has_future_replica: bool,
     /// The set-aside items that may be the last copy of their records.
@@ -166,7 +178,12 @@ pub struct TopicConfig {
     pub min_insync_replicas: usize,
     /// `segment.bytes`, if `retention.bytes` applies to the topic.
     pub deletable_segment_bytes: Option<i64>,
+    /// `min.compaction.lag.ms` and `max.compaction.lag.ms`, if the topic is compacted.
+    pub compaction_lags_ms: Option<(i64, i64)>,
+    /// The configs that are set on the topic itself.
+    pub overrides: BTreeMap<String, String>,
     pub is_tiered: bool,
+    pub retention: Retention,
     /// The names of the lists of throttled replicas that are not empty.
     pub throttles: Vec<String>,
 }
@@ -180,6 +197,40 @@ pub struct Transaction {
     pub age_ms: i64,
     /// The transactional id and its state, if a coordinator knows that the transaction includes the partition.
     pub owner: Option<(String, String)>,
+}
+
+/// A group that commits offsets.
+#[derive(Clone, Debug, Default)]
+pub struct ConsumerGroup {
+    pub name: String,
+    pub has_members: bool,
+    pub offsets: Offsets,
+    /// Read only for a group at risk. Empty during a rebalance.
+    pub assigned_topics: BTreeSet<String>,
+}
+
+/// What retention does to a group's unread records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Risk {
+    Missed,
+    Expiring,
+}
+
+impl ConsumerGroup {
+    /// The partitions at risk, each with the number of offsets.
+    pub fn risks<'a>(&'a self, logs: &'a Logs) -> impl Iterator<Item = (&'a Partition, Risk, i64)> {
+        self.offsets.iter().filter_map(|(partition, &committed)| {
+            let log = logs.get(partition)?;
+            let risks = [(Risk::Missed, log.missed(committed)), (Risk::Expiring, log.expiring(committed))];
+            let (risk, offsets) = risks.into_iter().find(|(_, offsets)| *offsets > TRAILING_MARKER)?;
+            Some((partition, risk, offsets))
+        })
+    }
+
+    /// A group keeps its offsets for days after it has unsubscribed from a topic.
+    pub fn consumes(&self, topic: &str) -> bool {
+        self.has_members && (self.assigned_topics.is_empty() || self.assigned_topics.contains(topic))
+    }
 }
 
 impl Facts {
@@ -199,7 +250,7 @@ impl Facts {
 
 impl Check {
     /// The checks that need a connection.
-    pub const OF_CLUSTER: [Self; 16] = [
+    pub const OF_CLUSTER: [Self; 17] = [
         Self::Quorum,
         Self::Brokers,
         Self::Addresses,
@@ -208,6 +259,7 @@ impl Check {
         Self::Nodes,
         Self::Partitions,
         Self::Transactions,
+        Self::Groups,
         Self::Queues,
         Self::Streams,
         Self::Mirrors,
@@ -229,6 +281,7 @@ impl Check {
             Self::Nodes => "nodes",
             Self::Partitions => "partitions",
             Self::Transactions => "transactions",
+            Self::Groups => "groups",
             Self::Queues => "queues",
             Self::Streams => "streams",
             Self::Mirrors => "mirrors",

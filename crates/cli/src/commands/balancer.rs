@@ -7,7 +7,7 @@ use vltava_admin::balancer::messages::{Broker, Move, Request, Status};
 use vltava_admin::balancer::{Client, PAUSED};
 
 use super::report::{Format, Report, yaml_value};
-use super::{Common, Outcome};
+use super::{Common, Outcome, can_stop};
 use crate::console::Console;
 
 #[derive(Debug, Subcommand)]
@@ -52,15 +52,19 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
     }
 }
 
-/// `brokers maintenance` and `brokers activate`.
-pub async fn set_state(
-    StateArguments { common, brokers }: StateArguments,
-    request: fn(Vec<i32>) -> Request,
-    console: &mut Console<'_>,
-) -> Outcome {
+/// `brokers maintenance`.
+pub async fn maintain(StateArguments { common, brokers }: StateArguments, console: &mut Console<'_>) -> Outcome {
     let mut client = Client::new(common.admin(console).await?);
-    let changed = client.change_brokers(&brokers, request).await?;
+    let changed = client.change_brokers(&brokers, |brokers| Request::Maintain { brokers }).await?;
+    can_stop::announce(client.admin(), &brokers, &common, console).await?;
     client.await_handovers(&brokers).await?;
+    common.show(&brokers_report(&changed), console)
+}
+
+/// `brokers activate`.
+pub async fn activate(StateArguments { common, brokers }: StateArguments, console: &mut Console<'_>) -> Outcome {
+    let mut client = Client::new(common.admin(console).await?);
+    let changed = client.change_brokers(&brokers, |brokers| Request::Activate { brokers }).await?;
     common.show(&brokers_report(&changed), console)
 }
 

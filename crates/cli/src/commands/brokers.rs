@@ -2,17 +2,16 @@
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use vltava_admin::balancer::messages::Request;
 use vltava_host::clock;
 use vltava_protocol::messages::WireId as _;
 use vltava_protocol::messages::describe_quorum_response::{PartitionData, ReplicaState};
 use vltava_types::Uuid;
 
-use super::balancer::{StateArguments, set_state};
+use super::balancer::{StateArguments, activate, maintain};
 use super::drain::{self, DrainArguments};
 use super::rebalance::{self, RebalanceArguments};
 use super::report::Report;
-use super::{Common, Outcome};
+use super::{Common, Outcome, can_stop};
 use crate::console::Console;
 use crate::failures::cannot;
 
@@ -33,6 +32,8 @@ enum BrokersCommand {
     Drain(DrainArguments),
     /// Spread bytes, replicas and leaders evenly over the live brokers, and wait until that is done. Run it again to resume.
     Rebalance(RebalanceArguments),
+    /// Say which topics and whether the quorum would suffer if nodes stopped now. Changes nothing.
+    CanStop(can_stop::Arguments),
     /// Move the leaderships off brokers, and keep their replicas in place however long they are down.
     Maintenance(StateArguments),
     /// End the drain or the maintenance of brokers.
@@ -45,19 +46,18 @@ struct ListArguments {
     common: Common,
 }
 
-pub async fn brokers(arguments: BrokersArguments, console: &mut Console<'_>) -> Outcome {
-    match arguments.command {
+/// Returns the exit code.
+pub async fn brokers(arguments: BrokersArguments, console: &mut Console<'_>) -> anyhow::Result<u8> {
+    let outcome = match arguments.command {
+        Some(BrokersCommand::CanStop(arguments)) => return can_stop::run(arguments, console).await,
         None => list(&arguments.common, console).await,
         Some(BrokersCommand::List(arguments)) => list(&arguments.common, console).await,
         Some(BrokersCommand::Drain(arguments)) => drain::run(arguments, console).await,
         Some(BrokersCommand::Rebalance(arguments)) => rebalance::run(arguments, console).await,
-        Some(BrokersCommand::Maintenance(arguments)) => {
-            set_state(arguments, |brokers| Request::Maintain { brokers }, console).await
-        }
-        Some(BrokersCommand::Activate(arguments)) => {
-            set_state(arguments, |brokers| Request::Activate { brokers }, console).await
-        }
-    }
+        Some(BrokersCommand::Maintenance(arguments)) => maintain(arguments, console).await,
+        Some(BrokersCommand::Activate(arguments)) => activate(arguments, console).await,
+    };
+    outcome.map(|()| 0)
 }
 
 /// Lists the registered brokers, including fenced ones.

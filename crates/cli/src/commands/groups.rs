@@ -1,15 +1,19 @@
 //! `vltava groups`.
 
+use std::time::Duration;
+
 use clap::Subcommand;
+use indicatif::HumanDuration;
 use serde_json::{Value, json};
 use vltava_admin::groups::{Group, Row};
 use vltava_admin::lag::Lag;
 use vltava_admin::probe::Probe;
 use vltava_admin::reset::{self, Target};
+use vltava_admin::retention::{Expiry, Outlook};
 use vltava_client::Admin;
 use vltava_protocol::messages::list_groups_response::ListedGroup;
 
-use super::report::Report;
+use super::report::{Format, Report};
 use super::{Common, Outcome};
 use crate::console::Console;
 use crate::failures::{Failures, cannot};
@@ -22,7 +26,7 @@ pub enum Command {
         #[command(flatten)]
         common: Common,
     },
-    /// Show what a group consumes, and how far it is behind.
+    /// Show what a group consumes, how far it is behind, what it has missed, and when retention overtakes it.
     Describe {
         #[command(flatten)]
         common: Common,
@@ -69,13 +73,22 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
         Command::Describe { common, group } => {
             let mut admin = common.admin(console).await?;
             let described = describe(&mut admin, &group).await?;
-            let rows = described.lags(&mut admin, &group).await.map_err(cannot(format!("describe {group}")))?;
+            let rows = Box::pin(described.outlooks(&mut admin, &group)).await;
+            let rows = rows.map_err(cannot(format!("describe {group}")))?;
             if rows.is_empty() && !described.kind.has_offsets() {
                 let protocol = described.kind.name();
                 console
                     .complain(format_args!("{group} has the protocol {protocol:?}; its members are not consumers"))?;
             }
-            common.show(&offsets(&rows), console)
+            let unknown = rows.iter().filter(|(.., outlook)| outlook.expiry == Expiry::Unknown).count();
+            if unknown > 0 {
+                console.complain(format_args!(
+                    "the time until retention is unknown for {unknown} of {} partitions: it needs Read and \
+                     DescribeConfigs on the topic, Describe on the cluster for retention.bytes, or a longer --timeout",
+                    rows.len()
+                ))?;
+            }
+            common.show(&offsets(&rows, common.output), console)
         }
         Command::Members { common, group } => {
             let described = describe(&mut common.admin(console).await?, &group).await?;
@@ -134,10 +147,20 @@ fn list(groups: &[ListedGroup]) -> Report {
     report
 }
 
-fn offsets(rows: &[(Row, Lag)]) -> Report {
-    let columns = ["topic", "partition", "offset", "log_end_offset", "lag", "consumer", "host"];
-    let mut report = Report::new(&columns);
-    for (row, lag) in rows {
+fn offsets(rows: &[(Row, Lag, Outlook)], format: Format) -> Report {
+    let expiry = if format == Format::Table { "expires_in" } else { "expires_in_seconds" };
+    let columns = ["topic", "partition", "offset", "log_end_offset", "lag", "consumer", "host", "missed", expiry];
+    let mut report = Report::new(&columns).with_alarm(|name, value| name == "missed" && value.as_i64() > Some(0));
+    for (row, lag, outlook) in rows {
+        let expiry = match (outlook.expiry, format) {
+            (Expiry::InMs(0), Format::Table) => json!("now"),
+            (Expiry::InMs(ms), Format::Table) => {
+                json!(HumanDuration(Duration::from_millis(ms.unsigned_abs())).to_string())
+            }
+            (Expiry::InMs(ms), _) => json!(ms / 1000),
+            (Expiry::Unknown, Format::Table) => json!("unknown"),
+            (Expiry::Unknown | Expiry::Never, _) => Value::Null,
+        };
         // As in Kafka's tool, a negative lag shows that the group is ahead of the log.
         let ahead = row.log_end_offset.zip(row.offset).map(|(end, offset)| end - offset).filter(|lag| *lag < 0);
         report.push(vec![
@@ -148,6 +171,8 @@ fn offsets(rows: &[(Row, Lag)]) -> Report {
             json!(ahead.or(lag.records)),
             json!(row.consumer_id),
             json!(row.host),
+            json!(outlook.missed),
+            expiry,
         ]);
     }
     report
@@ -173,8 +198,7 @@ fn members(group: &Group) -> Report {
 mod tests {
     use expect_test::expect;
 
-    use super::super::report::Format;
-    use super::{Lag, Row, offsets};
+    use super::{Expiry, Format, Lag, Outlook, Row, offsets};
 
     #[test]
     fn lag_is_shown_where_it_is_known() {
@@ -185,12 +209,14 @@ mod tests {
             log_end_offset: Some(12),
             ..Row::default()
         };
-        let rows = [(row(0, Some(5)), Lag { records: Some(7), millis: None }), (row(1, None), Lag::default())];
+        let (lag, outlook) =
+            (Lag { records: Some(7), millis: None }, Outlook { missed: Some(0), expiry: Expiry::InMs(10_800_000) });
+        let rows = [(row(0, Some(5)), lag, outlook), (row(1, None), Lag::default(), Outlook::default())];
         expect![[r#"
-            TOPIC  PARTITION  OFFSET  LOG END OFFSET  LAG  CONSUMER  HOST
-            t              0       5              12    7         -     -
-            t              1       -              12    -         -     -
+            TOPIC  PARTITION  OFFSET  LOG END OFFSET  LAG  CONSUMER  HOST  MISSED  EXPIRES IN
+            t              0       5              12    7         -     -       0  3 hours
+            t              1       -              12    -         -     -       -  -
         "#]]
-        .assert_eq(&offsets(&rows).show(Format::Table, false));
+        .assert_eq(&offsets(&rows, Format::Table).show(Format::Table, false));
     }
 }

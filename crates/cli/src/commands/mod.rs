@@ -3,6 +3,7 @@
 mod acls;
 mod balancer;
 mod brokers;
+mod can_stop;
 mod common;
 mod configs;
 mod consume;
@@ -95,7 +96,7 @@ pub enum Command {
     Features(features::Arguments),
     /// Show the metadata quorum.
     Quorum(brokers::QuorumArguments),
-    /// List, drain or rebalance the brokers of a cluster, or put them into maintenance.
+    /// List, drain or rebalance the brokers of a cluster, put them into maintenance, or ask whether they can stop.
     Brokers(brokers::BrokersArguments),
     /// Show, pause and resume the moves with which the cluster heals and balances itself.
     #[command(subcommand)]
@@ -138,7 +139,10 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> u8 {
         Command::Elect(arguments) => partitions::elect(arguments, console).await,
         Command::Features(arguments) => features::run(arguments, console).await,
         Command::Quorum(arguments) => brokers::quorum(arguments, console).await,
-        Command::Brokers(arguments) => brokers::brokers(arguments, console).await,
+        Command::Brokers(arguments) => match brokers::brokers(arguments, console).await {
+            Ok(code) => return code,
+            Err(error) => Err(error),
+        },
         Command::Balancer(command) => balancer::run(command, console).await,
         Command::Doctor(arguments) => match doctor::run(&arguments, console).await {
             Ok(code) => return code,

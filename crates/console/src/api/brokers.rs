@@ -1,10 +1,11 @@
-//! A broker's log directories, which only that broker can describe.
+//! A broker's log directories, which only that broker can describe, and whether it can stop.
 
 use axum::Json;
 use axum::extract::Query;
 use axum::http::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
+use vltava_admin::health::{Harm, StopError, check_stop};
 use vltava_client::ApiError;
 use vltava_protocol::make;
 use vltava_protocol::messages::DescribeLogDirsRequest;
@@ -12,7 +13,7 @@ use vltava_protocol::messages::DescribeLogDirsRequest;
 use super::overview::DESCRIBE_LOG_DIRS_VERSION;
 use super::{Long, Reply};
 use crate::Error;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, READ_TIMEOUT};
 use crate::sessions::User;
 
 #[derive(Deserialize)]
@@ -37,6 +38,15 @@ pub async fn log_directories(User { cluster, .. }: User, Query(Broker { id }): Q
         })
     });
     Ok(Json(json!({ "directories": directories.collect::<Vec<_>>() })))
+}
+
+pub async fn can_stop(User { cluster, .. }: User, Query(Broker { id }): Query<Broker>) -> Reply {
+    let impact = Box::pin(check_stop(&mut cluster.admin().await?, &[id].into(), READ_TIMEOUT)).await;
+    let impact = impact.map_err(|error| match error {
+        StopError::QuorumLost => Error::unavailable(error.to_string()),
+        StopError::UnknownNodes(_) => Error::new(StatusCode::NOT_FOUND, error.to_string()),
+    })?;
+    Ok(Json(json!({ "harms": Vec::from_iter(impact.harms.iter().map(Harm::to_string)), "gaps": impact.gaps })))
 }
 
 /// The address of a live broker.

@@ -12,28 +12,27 @@ use vltava_admin::groups::streams::input_topics;
 use vltava_admin::groups::{Group, Kind, Member};
 use vltava_admin::lag::{FETCH_VERSION, Lag, Lags};
 use vltava_admin::lookup::partitions_of;
-use vltava_admin::progress::Progress;
+use vltava_admin::progress::{OFFSET_FETCH_VERSION, Progress, committed_offsets, offset_fetch};
+use vltava_admin::retention::Expiry;
 use vltava_client::ClientError;
-use vltava_client::admin::{BrokerAddress, Committed, LATEST, ShareOffsets};
+use vltava_client::admin::{BrokerAddress, LATEST, ShareOffsets};
 use vltava_host::clock;
 use vltava_protocol::make;
 use vltava_protocol::messages::list_groups_response::ListedGroup;
-use vltava_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use vltava_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use vltava_protocol::messages::{
-    ConsumerGroupDescribeRequest, DescribeGroupsRequest, FindCoordinatorRequest, ListGroupsRequest, OffsetFetchRequest,
+    ConsumerGroupDescribeRequest, DescribeGroupsRequest, FindCoordinatorRequest, ListGroupsRequest,
     ShareGroupDescribeRequest, StreamsGroupDescribeRequest,
 };
 use vltava_types::ErrorCode;
 
 use super::{Long, Named, Paging, Reply, done};
 use crate::Error;
-use crate::cluster::{Cluster, Layout, address};
+use crate::cluster::{Cluster, Layout, READ_TIMEOUT, address};
 use crate::sessions::User;
 
 const LIST_GROUPS_VERSION: i16 = 5;
 const FIND_COORDINATOR_VERSION: i16 = 3;
-const OFFSET_FETCH_VERSION: i16 = 8;
 const DESCRIBE_GROUPS_VERSION: i16 = 6;
 const CONSUMER_GROUP_DESCRIBE_VERSION: i16 = 1;
 const STREAMS_GROUP_DESCRIBE_VERSION: i16 = 0;
@@ -158,6 +157,22 @@ pub async fn describe(User { cluster, .. }: User, Query(Named { name }): Query<N
     })))
 }
 
+/// What `vltava groups describe` says of retention. It costs more than [`describe`], so pages ask less often.
+pub async fn retention(User { cluster, .. }: User, Query(Named { name }): Query<Named>) -> Reply {
+    let group = group(&cluster, &name).await?;
+    let rows = Box::pin(group.outlooks(&mut cluster.admin_within(READ_TIMEOUT).await?, &name)).await?;
+    let partitions = rows.iter().filter(|(row, ..)| row.offset.is_some()).map(|(row, _, outlook)| {
+        json!({
+            "topic": row.topic,
+            "partition": row.partition,
+            "missed": outlook.missed.map(Long),
+            "expires_in_ms": if let Expiry::InMs(ms) = outlook.expiry { Some(Long(ms)) } else { None },
+            "is_expiry_known": outlook.expiry != Expiry::Unknown,
+        })
+    });
+    Ok(Json(json!({ "partitions": Vec::from_iter(partitions) })))
+}
+
 pub async fn delete(User { cluster, .. }: User, Json(Named { name }): Json<Named>) -> Reply {
     cluster.admin().await?.delete_group(&name).await?;
     done()
@@ -255,21 +270,8 @@ async fn progress_of_all(
     queues.chain(others).filter_map(|(name, progress)| Some((name.to_string(), progress?))).collect()
 }
 
-fn offset_fetch(groups: &[&str]) -> OffsetFetchRequest {
-    let all = |id: &&str| make!(OffsetFetchRequestGroup { group_id: (*id).into(), member_epoch: -1, topics: None });
-    make!(OffsetFetchRequest { groups: groups.iter().map(all).collect() })
-}
-
 fn committed(group: &OffsetFetchResponseGroup) -> Result<Progress, Error> {
-    Error::check(group.error_code)?;
-    let mut offsets = BTreeMap::new();
-    for topic in &group.topics {
-        for found in topic.partitions.iter().filter(|it| it.error_code == 0 && it.committed_offset >= 0) {
-            let committed = Committed { offset: found.committed_offset, leader_epoch: found.committed_leader_epoch };
-            offsets.insert((topic.name.to_string(), found.partition_index), committed);
-        }
-    }
-    Ok(Progress::Committed(offsets))
+    Ok(Progress::Committed(committed_offsets(group)?))
 }
 
 /// As [`Group::describe`], through the pooled connections.

@@ -23,15 +23,15 @@ use crate::health::facts::{Broker, Cause, Check, Directory, Facts, Gap};
 use crate::moves::name;
 
 /// The checks that need every live broker to answer.
-pub const CHECKS: [Check; 6] =
-    [Check::Disks, Check::Queues, Check::Streams, Check::Certificates, Check::Throttles, Check::Upgrade];
+pub const CHECKS: [Check; 7] =
+    [Check::Disks, Check::Groups, Check::Queues, Check::Streams, Check::Certificates, Check::Throttles, Check::Upgrade];
 
 const DESCRIBE_CLUSTER_VERSION: i16 = 1;
 
 /// How long the address of a fenced broker may take to accept a connection.
 const FENCED_TIMEOUT: Duration = Duration::from_secs(1);
 
-const DESCRIBE_GROUPS: &str = "Describe on all groups";
+pub const DESCRIBE_GROUPS: &str = "Describe on all groups";
 const READ_TOPICS: &str = "Read on all topics";
 
 pub struct Visit {
@@ -191,9 +191,12 @@ pub async fn cluster_id(connection: &mut Connection) -> Result<String, ClientErr
     Ok(response.cluster_id.to_string())
 }
 
-fn directory(described: &DescribeLogDirsResult) -> Directory {
+pub fn directory(described: &DescribeLogDirsResult) -> Directory {
     let largest = described.topics.iter().map(|topic| {
         (topic.name.to_string(), topic.partitions.iter().map(|partition| partition.partition_size).max().unwrap_or(0))
+    });
+    let totals = described.topics.iter().map(|topic| {
+        (topic.name.to_string(), topic.partitions.iter().map(|partition| partition.partition_size).sum::<i64>())
     });
     let mut replicas = described.topics.iter().flat_map(|topic| &topic.partitions);
     Directory {
@@ -202,6 +205,7 @@ fn directory(described: &DescribeLogDirsResult) -> Directory {
         space: (described.usable_bytes >= 0 && described.total_bytes > 0)
             .then_some((described.usable_bytes, described.total_bytes)),
         largest_replicas: largest.collect(),
+        topic_bytes: totals.collect(),
         last_copies: decode_last_copies(&described.unknown_tagged_fields),
         has_future_replica: replicas.any(|replica| replica.is_future_key),
     }

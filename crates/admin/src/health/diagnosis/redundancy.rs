@@ -1,12 +1,14 @@
-//! The records that one more failure would lose.
+//! The records that one more failure would lose, and the writes that it would stop.
 
 use std::collections::BTreeSet;
 
 use vltava_metadata::balancer::{Condition, Reason};
 
 use super::balancer::{is, is_acting};
+use crate::failures::some_of;
 use crate::health::facts::{Check, Facts, PartitionState};
 use crate::health::finding::{Finding, Severity};
+use crate::health::stopping::Effect;
 use crate::moves::names;
 
 pub fn single_copies(facts: &Facts) -> Vec<Finding> {
@@ -43,6 +45,25 @@ pub fn single_copies(facts: &Facts) -> Vec<Finding> {
             )
         });
     findings.collect()
+}
+
+/// The topics that need all their replicas. A single replica and a missing one have findings of their own.
+pub fn no_spare_replica(facts: &Facts) -> Vec<Finding> {
+    let needs_all = |topic: &str, state: &PartitionState| {
+        let is_settled = state.isr.len() == state.replicas.len() && !state.is_reassigning;
+        let effect = Effect::of(topic, state, &BTreeSet::from_iter(state.leader), facts);
+        is_settled && matches!(effect, Some(Effect::RefusesWrites { .. }))
+    };
+    let affected = facts.partitions.iter().filter(|((topic, _), state)| needs_all(topic, state));
+    let topics = BTreeSet::from_iter(affected.map(|((topic, _), _)| topic));
+    if topics.is_empty() {
+        return vec![];
+    }
+    let problem =
+        format!("min.insync.replicas needs every replica, so one restart stops acks=all writes: {}", some_of(topics));
+    let fix = "Add replicas with `vltava reassign move TOPIC PARTITION --replicas BROKERS`. Or lower min.insync.replicas, \
+               so that fewer copies acknowledge a write. `vltava brokers can-stop ID` lists all topics that need a broker.";
+    vec![Finding::new(Severity::Note, Check::Partitions, problem, fix)]
 }
 
 /// The partitions whose replicas share a rack although a broker in another rack could take one.

@@ -6,11 +6,13 @@ use vltava_types::TimestampMs;
 use super::{Finding, Severity, diagnose};
 use crate::balancer::messages;
 use crate::health::facts::{
-    Broker, Cause, Check, Directory, Facts, NodeReport, PartitionState, Quorum, TopicConfig, Transaction, Voter,
+    Broker, Cause, Check, ConsumerGroup, Directory, Facts, NodeReport, PartitionState, Quorum, TopicConfig,
+    Transaction, Voter,
 };
 use crate::mirrors::status::MirrorStatus;
 use crate::remedies::{self, Outage};
 use crate::reports::Report;
+use crate::retention::Log;
 use crate::tiering::{PartitionStatus, Status};
 
 const GIB: i64 = 1 << 30;
@@ -110,6 +112,50 @@ fn a_chosen_single_replica_is_a_note_and_the_cluster_is_healthy() {
         });
         assert_eq!(Vec::from_iter(found.iter().map(|finding| finding.severity)), [Severity::Note]);
     }
+}
+
+#[test]
+fn a_topic_that_needs_every_replica_is_a_note() {
+    check(
+        |facts| facts.topics.get_mut("t").unwrap().min_insync_replicas = 3,
+        expect!["note partitions: min.insync.replicas needs every replica, so one restart stops acks=all writes: t\n"],
+    );
+}
+
+#[test]
+fn retention_warns_only_of_groups_that_still_consume_the_topic() {
+    let t0 = ("t".to_owned(), 0);
+    let group = |name: &str, committed, assigned: Option<&str>| ConsumerGroup {
+        name: name.to_owned(),
+        has_members: assigned.is_some(),
+        offsets: [(t0.clone(), committed)].into(),
+        assigned_topics: assigned.map(str::to_owned).into_iter().collect(),
+    };
+    let change = |facts: &mut Facts| {
+        facts.logs.insert(t0.clone(), Log { start: 100, end: 900, old_end: Some(200), ..Log::default() });
+        facts.groups = vec![
+            group("keeps-up", 850, Some("t")),
+            group("before-a-marker", 199, Some("t")),
+            group("overtaken", 40, Some("t")),
+            group("slow", 150, Some("t")),
+            group("unsubscribed", 90, Some("other")),
+            group("abandoned", 0, None),
+            group("stopped", 100, None),
+        ];
+    };
+    check(
+        change,
+        expect![[r#"
+            warning groups: group overtaken has missed 60 records, which were deleted before it read them: t-0
+              $ groups describe overtaken
+            warning groups: group slow is about to lose unread records to retention: t-0
+              $ groups describe slow
+            note groups: groups without consumers have missed records, which were deleted unread: abandoned (100), unsubscribed (10)
+              $ groups describe abandoned
+            note groups: groups without consumers are about to lose unread records to retention: stopped
+              $ groups describe stopped
+        "#]],
+    );
 }
 
 #[test]
@@ -263,8 +309,8 @@ fn disks_are_offline_full_or_nearly_full() {
     let change = |facts: &mut Facts| {
         directory(facts, 1).space = Some((5 * GIB, 100 * GIB));
         directory(facts, 1).largest_replicas.insert("t".to_owned(), 80 * GIB);
+        directory(facts, 1).topic_bytes.insert("t".to_owned(), 80 * GIB);
         directory(facts, 2).space = Some((1 << 20, 100 * GIB));
-        directory(facts, 2).largest_replicas.insert("t".to_owned(), GIB);
         directory(facts, 3).is_offline = true;
     };
     check(
@@ -356,6 +402,7 @@ fn nothing_destructive_is_advised_without_a_quorum() {
             facts.brokers.insert(4, Broker { is_fenced: true, ..Broker::default() });
             directory(facts, 1).space = Some((GIB, 100 * GIB));
             directory(facts, 1).largest_replicas.insert("t".to_owned(), 80 * GIB);
+            directory(facts, 1).topic_bytes.insert("t".to_owned(), 80 * GIB);
             directory(facts, 2).is_offline = true;
             let partition = ("t".to_owned(), 0);
             facts.transactions =
@@ -485,6 +532,7 @@ fn the_advice_for_a_full_disk_keeps_the_history_of_a_tiered_topic() {
         facts.topics.get_mut("t").unwrap().is_tiered = true;
         directory(facts, 1).space = Some((0, 100 * GIB));
         directory(facts, 1).largest_replicas.insert("t".to_owned(), 2 * GIB);
+        directory(facts, 1).topic_bytes.insert("t".to_owned(), 2 * GIB);
     });
     assert_eq!(found[0].command.as_ref().unwrap().join(" "), "configs set topic t local.retention.bytes=1073741824");
 }
@@ -558,6 +606,7 @@ fn the_advice_for_a_fenced_broker_says_what_the_balancer_will_do() {
         let found = findings(|facts| {
             broker(facts, 3).is_fenced = true;
             (partition(facts).replicas, partition(facts).isr) = (vec![1, 3], vec![1, 3]);
+            facts.topics.values_mut().for_each(|topic| topic.min_insync_replicas = 1);
             let status = balancer(facts);
             (status.brokers[2].condition, status.brokers[2].dead_in_ms) = ("down".to_owned(), Some(899_000));
             change(status);
