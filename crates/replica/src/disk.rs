@@ -3,6 +3,8 @@
 //! A full disk is not a failed disk. A failed disk stays offline until the broker restarts. A full one rejects appends,
 //! continues with reads, deletions and metadata, and accepts appends again when it has space.
 
+mod cleaner_space;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
@@ -17,6 +19,12 @@ use vltava_types::TopicPartition;
 use crate::cold_reads::ColdReads;
 #[allow(deprecated)]
 pub use crate::compat::Room;
+pub(crate) use cleaner_space::CleanerSpace;
+
+/// A disk is [short of space](FreeSpace::is_short) if it is this full, and has less than this many bytes beyond its
+/// reserve.
+const SHORT_PERCENT: u64 = 90;
+const SHORT_BYTES: usize = 2 << 30;
 
 /// A log directory in service, with the state that all of its logs share.
 pub struct Disk {
@@ -119,6 +127,8 @@ pub struct FreeSpace {
     total_bytes: AtomicU64,
     /// `vltava.disk.reserve.bytes`.
     reserve_bytes: i64,
+    /// The total size of the unfinished cleaned segments: see [`CleanerSpace`].
+    cleaning_bytes: AtomicI64,
     /// The state that was logged last.
     is_full: AtomicBool,
     /// The largest client append that was rejected and still does not fit. The free space can exceed the reserve by up
@@ -138,6 +148,7 @@ impl FreeSpace {
             free_bytes: AtomicI64::new(i64::MAX),
             total_bytes: AtomicU64::new(0),
             reserve_bytes: i64::try_from(reserve_bytes).unwrap_or(i64::MAX),
+            cleaning_bytes: AtomicI64::new(0),
             is_full: AtomicBool::new(false),
             rejected_bytes: AtomicUsize::new(0),
             refuses_clients: AtomicBool::new(false),
@@ -148,7 +159,10 @@ impl FreeSpace {
     /// Whether `bytes` may be appended.
     #[must_use]
     pub fn admits(&self, writer: Writer, bytes: usize) -> bool {
-        admits(self.free_bytes.load(Ordering::Acquire), self.reserve_bytes, writer, bytes)
+        let free_bytes = self.free_bytes.load(Ordering::Acquire);
+        // What the cleaner takes from the reserve does not count against the other writers.
+        let lent_bytes = if free_bytes < 0 { 0 } else { self.lent_bytes() };
+        admits(free_bytes.saturating_add(lent_bytes), self.reserve_bytes, writer, bytes)
     }
 
     /// Like [`FreeSpace::admits`], and records the size of a rejected client append.
@@ -169,6 +183,11 @@ impl FreeSpace {
     pub(crate) fn is_fuller_than(&self, percent: u64) -> bool {
         let free_bytes = self.free_bytes.load(Ordering::Acquire).saturating_sub(self.reserve_bytes).max(0);
         free_bytes.unsigned_abs() < self.total_bytes.load(Ordering::Acquire) / 100 * 100_u64.saturating_sub(percent)
+    }
+
+    /// Whether the disk is full or about to be. Retention then runs at once, and deleted files are removed without delay.
+    pub(crate) fn is_short(&self) -> bool {
+        !self.admits(Writer::Client, SHORT_BYTES) && (self.is_fuller_than(SHORT_PERCENT) || self.refuses_clients())
     }
 
     /// Records that a follower has stopped fetching until there is space.
@@ -206,8 +225,8 @@ impl FreeSpace {
 
 /// Clients may not use the reserve. Coordinators and followers may use half of it, for two reasons. Consumers can
 /// commit offsets while producers are blocked. And if the replicas' disks fill at the same rate, the leader stops
-/// first, so its records are replicated and no follower leaves the ISR. The other half is for indexes, checkpoints, and
-/// the metadata log if it shares the disk.
+/// first, so its records are replicated and no follower leaves the ISR. The other half is for compaction, indexes,
+/// checkpoints, and the metadata log if it shares the disk.
 const fn admits(free_bytes: i64, reserve_bytes: i64, writer: Writer, bytes: usize) -> bool {
     let kept = match writer {
         Writer::Client => reserve_bytes,

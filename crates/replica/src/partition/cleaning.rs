@@ -10,7 +10,6 @@ use vltava_types::{Offset, TimestampMs};
 use super::read::last_stable_offset;
 use super::status::Event;
 use super::{Partition, Role, State};
-use crate::disk::Writer;
 
 /// What a failed pass means for the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,8 +21,8 @@ pub(crate) enum AfterFailure {
 }
 
 impl Partition {
-    /// The range that may be cleaned now, and `min.cleanable.dirty.ratio`. `None` if the topic is not compacted, the
-    /// log is unusable or being moved, or the disk lacks space for a copy of a segment.
+    /// The range that may be cleaned now, and `min.cleanable.dirty.ratio`. `None` if the topic is not compacted, or
+    /// the log is unusable or being moved.
     pub(crate) fn cleanable_range(&self, now: TimestampMs) -> Option<(CleanableRange, f64)> {
         let range = {
             let state = self.state.lock();
@@ -65,9 +64,16 @@ impl Partition {
         self.transition(Event::Replicated(replicated_offset));
     }
 
-    /// Whether cleaned segments of this size may be written. They must not use the disk reserve.
-    pub(crate) fn has_space_to_clean(&self, bytes: u64) -> bool {
-        self.disk.read().room.admits(Writer::Client, usize::try_from(bytes).unwrap_or(usize::MAX))
+    /// See [`Log::roll_for_compaction`]. After an error, the next call tries again.
+    pub(crate) fn roll_for_compaction(&self, now: TimestampMs) {
+        let mut state = self.state.lock();
+        let is_cleanable = self.compacted_log(&state).is_some();
+        match state.log.as_mut().filter(|_| is_cleanable).map(|log| log.roll_for_compaction(now)) {
+            // Only flushed records are cleaned, and no append may follow to trigger a flush.
+            Some(Ok(true)) => self.mark_dirty(),
+            Some(Err(error)) => self.disk.read().on_error(&error),
+            Some(Ok(false)) | None => {}
+        }
     }
 
     /// Replaces the source segments with a cleaned one. Returns false if the log has changed or is being moved, which
@@ -138,14 +144,7 @@ impl Partition {
     }
 
     fn compacted_log<'a>(&self, state: &'a State) -> Option<&'a Log> {
-        let log = state.log.as_ref().filter(|log| log.config().is_compacted && !self.is_unusable())?;
-        if log.is_being_copied() {
-            return None;
-        }
-        // `segment.bytes` may have been lowered since.
-        let largest = log.segments().iter().map(|segment| segment.size_bytes).max().unwrap_or(0);
-        let copy_bytes = log.size_bytes().min(largest.max(u64::from(log.config().segment_bytes)));
-        self.has_space_to_clean(copy_bytes).then_some(log)
+        state.log.as_ref().filter(|log| log.config().is_compacted && !self.is_unusable() && !log.is_being_copied())
     }
 
     fn range_of(&self, state: &State, log: &Log, now: TimestampMs) -> Result<(CleanableRange, f64), StorageError> {

@@ -56,6 +56,11 @@ impl Partition {
             }
             transactions.expire(log.producers(), self.context.now_ms());
         }
+        self.delete_old_segments(now)
+    }
+
+    /// Applies retention.
+    pub(crate) fn delete_old_segments(&self, now: TimestampMs) -> Result<(), StorageError> {
         // Records appended from now on wait for the next run, however old they are. Otherwise a fast producer could
         // keep this loop running forever.
         let end = self.log_end_offset();
@@ -105,8 +110,18 @@ impl Partition {
         Ok(())
     }
 
-    /// Removes the files of segments that were deleted or replaced long enough ago, without the lock.
+    /// Removes the files of segments that were deleted or replaced long enough ago, without the lock. A disk that is short
+    /// of space does not wait for the delay.
     pub(crate) fn remove_deleted_files(&self, now: TimestampMs) -> Result<(), StorageError> {
+        if self.disk().room.is_short() { self.remove_all_deleted_files() } else { self.remove_files_due_at(now) }
+    }
+
+    /// Like [`Partition::remove_deleted_files`], whatever `file.delete.delay.ms` is.
+    pub(crate) fn remove_all_deleted_files(&self) -> Result<(), StorageError> {
+        self.remove_files_due_at(TimestampMs(i64::MAX))
+    }
+
+    fn remove_files_due_at(&self, now: TimestampMs) -> Result<(), StorageError> {
         loop {
             let mut state = self.state.lock();
             let Some(file) = state.log.as_mut().and_then(|log| log.take_deleted_file(now)) else { return Ok(()) };

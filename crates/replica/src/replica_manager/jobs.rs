@@ -60,7 +60,8 @@ const MARK_COMPLETE_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest wait for the first retention check, as in Kafka. A broker that keeps restarting must free its disk too.
 const FIRST_RETENTION_DELAY: Duration = Duration::from_secs(30);
 
-/// How often the files of deleted logs are removed, once their delay has passed.
+/// How often the files of deleted logs are removed, once their delay has passed. Also how often retention runs on a
+/// disk that is short of space.
 const DELETED_LOGS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The jobs that run from the broker's first registration until its shutdown.
@@ -101,8 +102,7 @@ impl Jobs {
         let pauses = [retention_interval.min(FIRST_RETENTION_DELAY), retention_interval];
         let retention =
             every_after(job("retention"), pauses, maintenance, |it, _| blocking(move || it.apply_retention()));
-        let deleted_logs =
-            every(job("deleted-logs"), DELETED_LOGS_INTERVAL, maintenance, Maintenance::remove_deleted_logs);
+        let deleted_logs = every(job("deleted-logs"), DELETED_LOGS_INTERVAL, maintenance, Maintenance::free_space);
         let high_watermarks =
             every(job("high-watermarks"), storage.high_watermark_checkpoint_interval, checkpointer, |it| {
                 blocking(move || it.checkpoint_high_watermarks())

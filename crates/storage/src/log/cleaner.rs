@@ -39,6 +39,16 @@ use crate::{Log, StorageError};
 use pass::PassLog;
 
 impl Log {
+    /// Rolls the active segment if its first record has waited for longer than `max.compaction.lag.ms`, and returns
+    /// whether it did. The active segment is never cleaned, and in an idle log no append rolls it.
+    pub fn roll_for_compaction(&mut self, now: TimestampMs) -> Result<bool, StorageError> {
+        let is_overdue = |age_ms| age_ms > self.config.max_compaction_lag_ms;
+        if !self.config.is_compacted || !self.active.age_ms(now.value()).is_some_and(is_overdue) {
+            return Ok(false);
+        }
+        self.roll(self.log_end_offset).map(|()| true)
+    }
+
     /// Collects the input of [`cleanable_range`]. Segments below `cleaned_up_to` are not read.
     pub fn cleaning_facts(
         &self,

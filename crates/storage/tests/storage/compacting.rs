@@ -2,6 +2,8 @@
 
 mod adoption;
 mod copies;
+mod idle;
+mod space;
 mod transactions;
 
 use std::collections::BTreeMap;

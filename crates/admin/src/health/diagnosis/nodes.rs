@@ -1,5 +1,7 @@
 //! The quorum, the brokers, their addresses and their disks.
 
+mod shrinking;
+
 use std::collections::BTreeSet;
 
 use indicatif::HumanBytes;
@@ -17,6 +19,13 @@ const MAX_VOTER_LAG: i64 = 1_000;
 
 /// A directory with less than this share of its disk free is nearly full.
 const MIN_FREE_PERCENT: i64 = 10;
+
+/// The default `message.max.bytes`. A broker refuses a batch that would reach into the reserve, so producers stop up to
+/// this far above it.
+const BATCH_BYTES: i64 = 1_048_588;
+
+/// Shrinking a topic is advised only if it has this many bytes, or 1 % of the disk, beyond what writes need to resume.
+const WORTHWHILE_BYTES: i64 = 64 << 20;
 
 const ADD_VOTER: [&str; 4] = ["kafka-metadata-quorum", "--command-config", "server.properties", "add-controller"];
 const NEW_VOTER: &str = "with the controller role and a controller listener";
@@ -216,7 +225,8 @@ fn disk(id: i32, reserve_bytes: i64, directory: &Directory, facts: &Facts) -> Op
         return Some(Finding::critical(Check::Disks, format!("{subject} is offline"), fix));
     }
     let (usable, total) = directory.space?;
-    let (severity, state) = if usable <= reserve_bytes {
+    let needed = reserve_bytes.saturating_add(BATCH_BYTES);
+    let (severity, state) = if usable < needed {
         (Severity::Critical, "is full and refuses writes")
     } else if usable - reserve_bytes < total / 100 * MIN_FREE_PERCENT {
         (Severity::Warning, "is nearly full")
@@ -225,15 +235,9 @@ fn disk(id: i32, reserve_bytes: i64, directory: &Directory, facts: &Facts) -> Op
     };
     let size = |bytes: i64| HumanBytes(bytes.unsigned_abs());
     let problem = format!("{subject} {state}: {} of {} are free", size(usable), size(total));
-    // Retention deletes whole segments, so it frees nothing in a small replica.
-    let shrinkable = directory.largest_replicas.iter().filter(|(topic, bytes)| {
-        facts
-            .topics
-            .get(*topic)
-            .and_then(|config| config.deletable_segment_bytes)
-            .is_some_and(|segment| segment <= **bytes / 2)
-    });
-    let Some((topic, bytes)) = shrinkable.max_by_key(|(_, bytes)| **bytes) else {
+    let (is_full, missing_bytes) = (severity == Severity::Critical, (needed - usable).max(0));
+    let worthwhile_bytes = missing_bytes + (total / 100).min(WORTHWHILE_BYTES);
+    let Some(shrinking) = shrinking::best(directory, worthwhile_bytes, is_full, facts) else {
         let fix = "Enlarge the disk, delete other files on it, or delete topics. See what the broker stores:";
         return Some(Finding::new(severity, Check::Disks, problem, fix).with_command([
             "log-dirs",
@@ -241,12 +245,6 @@ fn disk(id: i32, reserve_bytes: i64, directory: &Directory, facts: &Facts) -> Op
             &id.to_string(),
         ]));
     };
-    // `retention.bytes` would also delete a tiered topic's history in the object store.
-    let (setting, effect) = match facts.topics[topic].is_tiered {
-        true => ("local.retention.bytes", "removes only uploaded records from the disk"),
-        false => ("retention.bytes", "DELETES the older half of its largest partition"),
-    };
-    let fix = format!("Enlarge the disk. Or shrink {topic}, which {effect}:");
-    let finding = Finding::new(severity, Check::Disks, problem, fix).with_command(["configs", "set", "topic"]);
-    Some(finding.with_operands([topic.clone(), format!("{setting}={}", bytes / 2)]))
+    let finding = Finding::new(severity, Check::Disks, problem, format!("Enlarge the disk. Or {}:", shrinking.effect));
+    Some(finding.with_command(["configs", "set", "topic"]).with_operands(shrinking.operands))
 }

@@ -5,10 +5,11 @@
 mod pass;
 mod status;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use parking_lot::Mutex;
@@ -17,7 +18,7 @@ use tokio::time::Instant;
 use vltava_host::schedule::Job;
 use vltava_host::task::JoinHandle;
 use vltava_host::{clock, task};
-use vltava_storage::{CleaningPass, dirtiest};
+use vltava_storage::{CleaningPass, StorageError, dirtiest};
 use vltava_types::TopicPartition;
 
 use crate::cleaner_config::CleanerConfig;
@@ -30,6 +31,10 @@ use pass::{Outcome, clean};
 pub use status::CleanerStatus;
 
 const LOG_TARGET: &str = "vltava_replica::replica_manager::cleaner";
+
+/// A log that lacks space is tried again after this many backoffs even if the disk has no more space. Later records may
+/// have made its cleaned segment smaller. Each attempt reads the log.
+const BACKOFFS_WITHOUT_SPACE: u32 = 20;
 
 pub(crate) struct LogCleaner {
     config: DynamicConfig,
@@ -46,10 +51,25 @@ struct Passes {
     /// Logs whose last pass was abandoned, with the end of their backoff. Without it, a log on a full disk would at
     /// once be chosen as the dirtiest again.
     backing_off: BTreeMap<TopicPartition, Instant>,
+    /// Logs that are due, and whose last pass lacked space.
+    without_space: BTreeMap<TopicPartition, Shortage>,
     /// Whether a pass has taken a step since [`Passes::has_progressed`].
     has_worked: Arc<AtomicBool>,
     config: Option<CleanerConfig>,
     status: Arc<Mutex<CleanerStatus>>,
+}
+
+#[derive(Clone, Copy)]
+struct Shortage {
+    needed_bytes: u64,
+    since: Instant,
+}
+
+impl Shortage {
+    fn is_worth_retrying(self, available_bytes: u64, backoff: Duration, now: Instant) -> bool {
+        self.needed_bytes <= available_bytes
+            || now.duration_since(self.since) >= backoff.saturating_mul(BACKOFFS_WITHOUT_SPACE)
+    }
 }
 
 impl LogCleaner {
@@ -68,24 +88,31 @@ impl LogCleaner {
         let budget = Arc::new(Quota::default());
         // Bounded in effect: each pass sends once, and there are at most as many passes as cleaner threads.
         let (outcome_sender, mut outcomes) = mpsc::unbounded_channel::<(Arc<Partition>, Outcome)>();
+        let mut maintained = Instant::now();
         loop {
             let Some(backoff) = cleaner.upgrade().map(|cleaner| cleaner.config.cleaner().backoff) else { return };
-            tokio::select! {
+            let is_maintenance_due = tokio::select! {
                 biased;
                 // The channel never closes, because this task holds a sender.
-                Some((partition, outcome)) = outcomes.recv() => passes.on_pass_ended(&partition, &outcome),
-                _ = job.wait(backoff) => {
-                    let Some(cleaner) = cleaner.upgrade() else { return };
-                    task::blocking(move || cleaner.remove_deleted_files()).await;
+                Some((partition, outcome)) = outcomes.recv() => {
+                    passes.on_pass_ended(&partition, &outcome);
+                    maintained.elapsed() >= backoff
                 }
-            }
+                _ = job.wait(backoff) => true,
+            };
             let Some(cleaner) = cleaner.upgrade() else { return };
+            if is_maintenance_due {
+                let cleaner = Arc::clone(&cleaner);
+                task::blocking(move || cleaner.maintain_logs()).await;
+                maintained = Instant::now();
+            }
             while let Some((partition, pass, config)) = passes.next_pass(&cleaner).await {
                 let (id, outcome_sender, budget) = (partition.id(), outcome_sender.clone(), Arc::clone(&budget));
                 let has_worked = Arc::clone(&passes.has_worked);
+                let partitions = Arc::downgrade(&cleaner.partitions);
                 let task = task::spawn(async move {
-                    let cleaning =
-                        AssertUnwindSafe(clean(&partition, pass, &config, &budget, &has_worked)).catch_unwind().await;
+                    let cleaning = clean(&partition, &partitions, pass, &config, &budget, &has_worked);
+                    let cleaning = AssertUnwindSafe(cleaning).catch_unwind().await;
                     // A pass that sent no outcome would occupy its cleaner thread forever.
                     let outcome = cleaning.unwrap_or_else(|_| {
                         tracing::error!(
@@ -106,19 +133,33 @@ impl LogCleaner {
         }
     }
 
-    /// Removes the files of replaced segments without waiting for the next retention check.
-    fn remove_deleted_files(&self) {
-        let now = clock::now();
+    /// Removes the files of replaced segments without waiting for the next retention check, and rolls the active segments
+    /// that are overdue. It runs once per backoff, or a producer of old timestamps would cause one pass after another.
+    fn maintain_logs(&self) {
+        let (now, time) = (clock::now(), self.clock.read());
+        let config = self.config.cleaner();
+        let may_clean = config.is_enabled
+            && config.threads > 0
+            && time.is_confirmed
+            && !self.config.is_cleanup_paused(time.deletion_time);
         for partition in self.partitions.all() {
-            if let Err(error) = partition.remove_deleted_files(now) {
-                tracing::error!(
-                    name: "every-30-seconds",
-                    target: LOG_TARGET,
-                    partition = %partition.name(), %error, is_disk_full = error.is_full(),
-                    "removing deleted files failed"
-                );
+            report_removal(&partition, partition.remove_deleted_files(now));
+            if may_clean {
+                partition.roll_for_compaction(time.now);
             }
         }
+    }
+}
+
+/// Logs a failure to remove deleted files.
+fn report_removal(partition: &Partition, outcome: Result<(), StorageError>) {
+    if let Err(error) = outcome {
+        tracing::error!(
+            name: "every-30-seconds",
+            target: LOG_TARGET,
+            partition = %partition.name(), %error, is_disk_full = error.is_full(),
+            "removing deleted files failed"
+        );
     }
 }
 
@@ -128,6 +169,7 @@ impl Passes {
             in_progress: BTreeMap::new(),
             uncleanable: BTreeMap::new(),
             backing_off: BTreeMap::new(),
+            without_space: BTreeMap::new(),
             has_worked: Arc::default(),
             config: None,
             status: Arc::clone(status),
@@ -157,20 +199,26 @@ impl Passes {
         let now = Instant::now();
         self.backing_off.retain(|_, until| now < *until);
         let is_available = |id| !self.in_progress.contains_key(&id) && !self.backing_off.contains_key(&id);
+        let lacks_space = |partition: &&Arc<Partition>| self.without_space.contains_key(&partition.id());
+        let without_space = Vec::from_iter(partitions.iter().filter(lacks_space).cloned());
         partitions.retain(|partition| !is_paused && is_available(partition.id()));
-        let status = Arc::clone(&self.status);
-        task::blocking(move || {
-            let now = time.now;
-            let candidates: Vec<_> = partitions
+        let (status, shortages) = (Arc::clone(&self.status), self.without_space.clone());
+        let (next, without_space) = task::blocking(move || {
+            let is_due = |partition: &Arc<Partition>| {
+                partition.cleanable_range(time.now).is_some_and(|(range, min_ratio)| range.is_due(min_ratio))
+            };
+            let without_space = Vec::from_iter(without_space.into_iter().filter(is_due));
+            let mut candidates: Vec<_> = partitions
                 .into_iter()
                 .filter_map(|partition| {
-                    let (range, min_ratio) = partition.cleanable_range(now)?;
+                    let (range, min_ratio) = partition.cleanable_range(time.now)?;
                     Some((partition, range, min_ratio))
                 })
                 .collect();
             let dirty_ratios = candidates.iter().map(|(_, range, _)| range.dirty_ratio());
             let max_dirty_ratio = dirty_ratios.fold(0.0, f64::max);
-            let uncleanable: Vec<_> = uncleanable.iter().filter(|partition| partition.is_compacted()).collect();
+            let uncleanable = uncleanable.iter().filter(|partition| partition.is_compacted());
+            let uncleanable: Vec<_> = uncleanable.chain(&without_space).collect();
             let uncleanable_bytes = uncleanable.iter().map(|partition| partition.size_bytes()).sum();
             {
                 let mut status = status.lock();
@@ -178,11 +226,20 @@ impl Passes {
                 status.uncleanable_bytes = uncleanable_bytes;
                 status.max_dirty_ratio = max_dirty_ratio;
             }
-            let (partition, _) = dirtiest(candidates)?;
-            let pass = partition.begin_cleaning(config.options, now)?;
-            Some((partition, pass, config))
+            candidates.retain(|(partition, ..)| {
+                shortages.get(&partition.id()).is_none_or(|shortage| {
+                    shortage.is_worth_retrying(partition.disk().room.for_cleaner(), config.backoff, now)
+                })
+            });
+            let next = dirtiest(candidates).and_then(|(partition, _)| {
+                let pass = partition.begin_cleaning(config.options, time.now)?;
+                Some((partition, pass, config))
+            });
+            (next, BTreeSet::from_iter(without_space.iter().map(|partition| partition.id())))
         })
-        .await
+        .await;
+        self.without_space.retain(|id, _| without_space.contains(id));
+        next
     }
 
     /// Whether no log is stuck, and a pass has advanced since the last call or none is needed.
@@ -200,11 +257,15 @@ impl Passes {
         if let (Outcome::Cleaned(stats), Some(config)) = (outcome, self.config) {
             self.status.lock().on_cleaned(stats, config.options.map.max_keys());
         }
-        if let (Outcome::TryLater, Some(config)) = (outcome, self.config) {
+        if let (Outcome::TryLater | Outcome::NoSpace(_), Some(config)) = (outcome, self.config) {
             self.backing_off.insert(partition.id(), Instant::now() + config.backoff);
         }
+        self.without_space.remove(&partition.id());
+        if let Outcome::NoSpace(needed_bytes) = *outcome {
+            self.without_space.insert(partition.id(), Shortage { needed_bytes, since: Instant::now() });
+        }
         match outcome {
-            Outcome::Cleaned(_) | Outcome::TryLater => self.uncleanable.remove(&partition.id()),
+            Outcome::Cleaned(_) | Outcome::TryLater | Outcome::NoSpace(_) => self.uncleanable.remove(&partition.id()),
             Outcome::Uncleanable => self.uncleanable.insert(partition.id(), partition.truncation_count()),
         };
     }
@@ -215,5 +276,19 @@ impl Drop for Passes {
         for task in self.in_progress.values() {
             task.abort();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, Instant, Shortage};
+
+    #[test]
+    fn a_log_without_space_is_retried_when_its_output_fits_or_much_later() {
+        let (shortage, backoff) = (Shortage { needed_bytes: 100, since: Instant::now() }, Duration::from_secs(15));
+        let check = |(available_bytes, seconds)| {
+            shortage.is_worth_retrying(available_bytes, backoff, shortage.since + Duration::from_secs(seconds))
+        };
+        assert_eq!([(99, 15), (100, 15), (99, 299), (0, 300)].map(check), [false, true, false, true]);
     }
 }

@@ -6,10 +6,12 @@ use tokio::sync::watch;
 use vltava_host::{clock, task};
 use vltava_metadata::ClusterImage;
 use vltava_replication::Durability;
+use vltava_storage::StorageError;
 
 use super::progress::JobProgress;
 use super::repair::Repairer;
-use crate::partition::PartitionContext;
+use crate::disk::Disk;
+use crate::partition::{Partition, PartitionContext};
 use crate::replica_manager::disks::log_dirs::LogDirs;
 use crate::replica_manager::dynamic_config::DynamicConfig;
 use crate::replica_manager::hosted_partitions::HostedPartitions;
@@ -76,30 +78,44 @@ impl Maintenance {
         for partition in self.partitions.all() {
             let mark = partition.age_producers(self.progress.get(partition.id()).idle_mark, now, expiration_ms);
             self.progress.update(partition.id(), |entry| entry.idle_mark = mark);
-            if let Err(error) = partition.clean_up(now, expiration_ms) {
-                tracing::error!(
-                    name: "every-5-minutes",
-                    target: LOG_TARGET,
-                    partition = %partition.name(), %error, is_disk_full = error.is_full(),
-                    "retention failed"
-                );
-                has_succeeded = false;
-            }
+            has_succeeded &= report_retention(&partition, partition.clean_up(now, expiration_ms));
         }
         self.progress.retain(|id| self.partitions.get(id).is_some());
         self.progress.save();
         has_succeeded
     }
 
-    /// Removes the files of deleted logs after their delay. Returns whether nothing has failed.
-    pub async fn remove_deleted_logs(self: Arc<Self>) -> bool {
-        if !self.log_dirs.healthy_disks().any(|disk| disk.log_dir.has_deleted()) {
+    /// Removes the files of deleted logs after their delay. On a disk that is short of space, it waits neither for that
+    /// delay nor for the next retention check. Returns whether nothing has failed.
+    pub async fn free_space(self: Arc<Self>) -> bool {
+        if !self.log_dirs.healthy_disks().any(|disk| disk.log_dir.has_deleted() || disk.room.is_short()) {
             return true;
         }
         // The broker's setting applies, because a deleted topic no longer has its own.
         let delay_ms = self.config.number("log.segment.delete.delay.ms");
-        task::blocking(move || self.log_dirs.on_each_disk(|disk| disk.log_dir.remove_deleted(clock::now(), delay_ms)))
-            .await
+        let delay_on = move |disk: &Disk| if disk.room.is_short() { 0 } else { delay_ms };
+        task::blocking(move || {
+            let has_removed =
+                self.log_dirs.on_each_disk(|disk| disk.log_dir.remove_deleted(clock::now(), delay_on(disk)));
+            self.apply_retention_on_short_disks() && has_removed
+        })
+        .await
+    }
+
+    fn apply_retention_on_short_disks(&self) -> bool {
+        let now = self.context.clock.deletion_time();
+        if self.config.is_cleanup_paused(now) {
+            return true;
+        }
+        // Select them first, so that a topic shrinks in all of its partitions, though the first ones end the shortage.
+        let mut partitions = self.partitions.all();
+        partitions.retain(|partition| partition.disk().room.is_short());
+        let mut has_succeeded = true;
+        for partition in partitions {
+            let deleted = partition.delete_old_segments(now).and_then(|()| partition.remove_all_deleted_files());
+            has_succeeded &= report_retention(&partition, deleted);
+        }
+        has_succeeded
     }
 
     /// Gives up the leaderships on disks that hang, since a leader in `flush` mode commits nothing while its disk
@@ -124,4 +140,16 @@ impl Maintenance {
             }
         }
     }
+}
+
+/// Logs a failure. Returns whether retention has succeeded.
+fn report_retention(partition: &Partition, outcome: Result<(), StorageError>) -> bool {
+    let Err(error) = outcome else { return true };
+    tracing::error!(
+        name: "every-5-minutes",
+        target: LOG_TARGET,
+        partition = %partition.name(), %error, is_disk_full = error.is_full(),
+        "retention failed"
+    );
+    false
 }

@@ -8,6 +8,7 @@
 mod mapping;
 mod output;
 mod reading;
+mod sizing;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -21,8 +22,8 @@ use vltava_protocol::batch::{BatchHeader, MAX_BUFFERED_DECOMPRESSED_BYTES, Recor
 use vltava_replication::{EpochCache, LastRecord};
 use vltava_types::{Offset, ProducerId, TimestampMs};
 
-use output::Output;
-use reading::{Cursor, ReadBatch};
+use output::{Changes, CleanedChunk, Output};
+use reading::{Chunk, Cursor, ReadBatch};
 
 use super::gaps::last_batches_of_epochs;
 use super::groups::{GroupLimits, SegmentSizes, group_segments};
@@ -127,6 +128,10 @@ pub struct CleaningPass {
     phase: Phase,
     /// The groups of segments that remain to be cleaned. `None` until mapping is complete.
     groups: Option<VecDeque<Range<usize>>>,
+    /// The transactions at the start of the first group, from which that group can be read again.
+    group_transactions: CleanedTransactions,
+    /// The size of the first group's cleaned segment, if it was measured: see [`sizing`].
+    measured_bytes: Option<u64>,
     /// The base offset of the cleaned segment being written, so that [`CleaningPass::abandon`] can remove it.
     writing: Option<Offset>,
     /// A segment was replaced, and the directory has not been flushed since.
@@ -156,6 +161,13 @@ enum Phase {
     Map {
         cursor: Cursor,
         transactions: CleanedTransactions,
+    },
+    /// Cleans the first remaining group without writing, and counts the bytes that it keeps.
+    Measure {
+        cursor: Cursor,
+        transactions: CleanedTransactions,
+        changes: Changes,
+        bytes: u64,
     },
     /// Cleans the first remaining group.
     Clean {
@@ -189,6 +201,8 @@ impl CleaningPass {
             replicated_offset: Offset(i64::MAX),
             phase: Phase::Done,
             groups: None,
+            group_transactions: CleanedTransactions::default(),
+            measured_bytes: None,
             writing: None,
             has_replaced: false,
             stats: CleaningStats::default(),
@@ -210,14 +224,6 @@ impl CleaningPass {
         self.stats
     }
 
-    /// An estimate of the bytes still to be written for the current group, before its sources can be deleted.
-    #[must_use]
-    pub fn free_space_needed(&self) -> u64 {
-        let (Phase::Clean { cursor, .. }, Some(group)) = (&self.phase, self.first_group()) else { return 0 };
-        let sources = &self.log.segments[cursor.segment..group.end];
-        sources.iter().map(|segment| segment.size()).sum::<u64>().saturating_sub(cursor.position)
-    }
-
     /// Performs the next step. Blocks on the disk.
     pub fn step(&mut self) -> Result<CleaningStep, CleaningError> {
         let before = self.stats.bytes_read + self.stats.bytes_written;
@@ -231,8 +237,12 @@ impl CleaningPass {
     }
 
     /// Ends a pass early, and removes its unfinished segment.
-    pub fn abandon(self) -> Result<(), StorageError> {
-        let Some(base_offset) = self.writing else { return Ok(()) };
+    pub fn abandon(mut self) -> Result<(), StorageError> {
+        self.remove_output()
+    }
+
+    fn remove_output(&mut self) -> Result<(), StorageError> {
+        let Some(base_offset) = self.writing.take() else { return Ok(()) };
         self.log.deletion_guard.unless_deleted(|| remove_cleaned(&self.log.directory, base_offset)).unwrap_or(Ok(()))
     }
 
@@ -243,6 +253,9 @@ impl CleaningPass {
         }
         match std::mem::replace(&mut self.phase, Phase::Done) {
             Phase::Map { cursor, transactions } => self.map_step(cursor, transactions),
+            Phase::Measure { cursor, transactions, changes, bytes } => {
+                self.measure_step(cursor, transactions, changes, bytes).map(|()| None)
+            }
             Phase::Clean { cursor, transactions, output } => self.clean_step(cursor, transactions, output),
             Phase::Done => {
                 let PassLog { tombstones_mapped_below, truncations, truncations_seen, .. } = &self.log;
@@ -279,8 +292,10 @@ impl CleaningPass {
         self.clean_first_group(self.transactions_from(self.log.segments[0].base_offset))
     }
 
-    fn clean_first_group(&self, transactions: CleanedTransactions) -> Phase {
+    fn clean_first_group(&mut self, transactions: CleanedTransactions) -> Phase {
         let segment = self.first_group().map_or(0, |group| group.start);
+        self.group_transactions = transactions.clone();
+        self.measured_bytes = None;
         Phase::Clean { cursor: Cursor { segment, position: 0 }, transactions, output: None }
     }
 
@@ -317,31 +332,41 @@ impl CleaningPass {
             self.phase = self.clean_first_group(transactions);
             return Ok(step);
         };
-        let last_batch_end = last_batch_end(&self.log.segments, &group);
-        let mut cleaned = Vec::with_capacity(chunk.bytes.len());
-        let mut headers = Vec::new();
+        let cleaned = self.clean_chunk(&chunk, &group, &mut transactions, &mut output.changes)?;
+        output.write(&cleaned, self.log.config.index_interval_bytes)?;
+        self.stats.bytes_written += cleaned.bytes.len() as u64;
+        self.phase = Phase::Clean { cursor, transactions, output: Some(output) };
+        Ok(None)
+    }
+
+    fn clean_chunk(
+        &self,
+        chunk: &Chunk,
+        group: &Range<usize>,
+        transactions: &mut CleanedTransactions,
+        changes: &mut Changes,
+    ) -> Result<CleanedChunk, CleaningError> {
+        let last_batch_end = last_batch_end(&self.log.segments, group);
+        let mut cleaned = CleanedChunk { bytes: Vec::with_capacity(chunk.bytes.len()), headers: Vec::new() };
         for batch in chunk.batches(&self.log)? {
-            let is_discardable = batch.is_discardable(&mut transactions)?;
+            let is_discardable = batch.is_discardable(transactions)?;
             let next_epoch = self.log.epochs.epoch_of(batch.header.next_offset());
             let ends_epoch = next_epoch.is_some_and(|next| batch.header.partition_leader_epoch < next);
             let is_last = ends_epoch || batch.end == last_batch_end;
             let is_replicated = batch.header.next_offset() <= self.replicated_offset;
             let context = BatchContext { is_discardable, is_last, is_replicated, now: self.now };
             let kept = self.clean_batch(&batch, context)?;
-            output.is_changed |= kept.as_ref() != Some(&batch.bytes);
-            output.drops_marker |= batch.header.is_control() && kept.is_none();
-            let gap = std::mem::replace(&mut output.source_end, batch.header.next_offset())..batch.header.base_offset;
-            for kept in last_batches_of_epochs(&self.log.epochs, gap).inspect(|_| output.is_changed = true).chain(kept)
+            changes.is_changed |= kept.as_ref() != Some(&batch.bytes);
+            changes.drops_marker |= batch.header.is_control() && kept.is_none();
+            let gap = std::mem::replace(&mut changes.source_end, batch.header.next_offset())..batch.header.base_offset;
+            for kept in last_batches_of_epochs(&self.log.epochs, gap).inspect(|_| changes.is_changed = true).chain(kept)
             {
                 let header = BatchHeader::parse(&kept).expect("the batch was written or checked here");
-                headers.push((cleaned.len() as u64, header));
-                cleaned.extend_from_slice(&kept);
+                cleaned.headers.push((cleaned.bytes.len() as u64, header));
+                cleaned.bytes.extend_from_slice(&kept);
             }
         }
-        output.write(&cleaned, &headers, self.log.config.index_interval_bytes)?;
-        self.stats.bytes_written += cleaned.len() as u64;
-        self.phase = Phase::Clean { cursor, transactions, output: Some(output) };
-        Ok(None)
+        Ok(cleaned)
     }
 
     /// The cleaned batch, or `None` if the batch is removed.
@@ -403,13 +428,13 @@ impl CleaningPass {
         self.stats.bytes_after += after;
         // From here on, this function or `Log::replace_segments` is responsible for the cleaned files.
         self.writing = None;
-        if sources.len() == 1 && !output.is_changed {
+        if sources.len() == 1 && !output.changes.is_changed {
             remove_cleaned(&self.log.directory, output.segment.base_offset)?;
             return Ok(None);
         }
         output.flush()?;
         self.has_replaced = true;
-        let (drops_marker, truncations_seen) = (output.drops_marker, self.log.truncations_seen);
+        let (drops_marker, truncations_seen) = (output.changes.drops_marker, self.log.truncations_seen);
         Ok(Some(CleaningStep::Replace(CleanedSegment { sources, aborted, drops_marker, truncations_seen })))
     }
 }

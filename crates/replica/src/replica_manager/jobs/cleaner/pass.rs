@@ -1,15 +1,18 @@
 //! Drives one compaction pass over one log, step by step and within the cleaner's I/O limit.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 
 use tokio::time::Instant;
 use vltava_host::{clock, task};
 use vltava_storage::{CleaningError, CleaningPass, CleaningStats, CleaningStep, PacedJob};
 
+use super::report_removal;
 use crate::cleaner_config::CleanerConfig;
+use crate::disk::CleanerSpace;
 use crate::partition::{AfterFailure, Partition};
 use crate::quota::Quota;
+use crate::replica_manager::hosted_partitions::HostedPartitions;
 
 const LOG_TARGET: &str = "vltava_replica::replica_manager::cleaner::pass";
 
@@ -17,6 +20,8 @@ const LOG_TARGET: &str = "vltava_replica::replica_manager::cleaner::pass";
 pub(super) enum Outcome {
     Cleaned(CleaningStats),
     TryLater,
+    /// The next cleaned segment has this size, and does not fit.
+    NoSpace(u64),
     Uncleanable,
 }
 
@@ -24,8 +29,8 @@ pub(super) enum Outcome {
 enum Progress {
     /// Bytes read and written.
     Worked(u64),
-    /// The disk has no space for the next segment. The segments replaced so far free some when their files are removed.
-    DiskFull,
+    /// The next cleaned segment has this size, and does not fit.
+    NoSpace(u64),
     /// A source segment is gone, so the rest of the pass is not worth finishing.
     LogChanged,
     Done,
@@ -34,24 +39,22 @@ enum Progress {
 /// Runs a pass to its end. All passes share `budget`.
 pub(super) async fn clean(
     partition: &Arc<Partition>,
+    partitions: &Weak<HostedPartitions>,
     mut pass: CleaningPass,
     config: &CleanerConfig,
     budget: &Quota,
     has_worked: &AtomicBool,
 ) -> Outcome {
     let started = Instant::now();
+    let mut space = CleanerSpace::new(partition.disk());
     loop {
-        let owner = Arc::clone(partition);
-        let (returned, progress) = task::blocking(move || {
-            let progress = owner.disk().log_dir.pacer().step(PacedJob::Compaction, || {
-                let progress = step(&owner, &mut pass);
-                let bytes = if let Ok(Progress::Worked(bytes)) = progress { bytes } else { 0 };
-                (progress, bytes)
-            });
-            (pass, progress)
+        let (owner, partitions) = (Arc::clone(partition), Weak::clone(partitions));
+        let progress;
+        (pass, space, progress) = task::blocking(move || {
+            let progress = step_within_space(&owner, &partitions, &mut pass, &mut space);
+            (pass, space, progress)
         })
         .await;
-        pass = returned;
         match progress {
             Ok(Progress::Worked(bytes)) => {
                 has_worked.store(true, Ordering::Relaxed);
@@ -71,14 +74,17 @@ pub(super) async fn clean(
                 );
                 return Outcome::Cleaned(stats);
             }
-            Ok(Progress::DiskFull) => {
-                tracing::warn!(
-                    name: "every-30-seconds",
+            Ok(Progress::NoSpace(bytes)) => {
+                let outcome = abandon(pass, Outcome::NoSpace(bytes)).await;
+                space.set_used(0);
+                let missing_mib = bytes.saturating_sub(space.disk().room.for_cleaner()).div_ceil(1 << 20).max(1);
+                tracing::error!(
+                    name: "until-compacted",
                     target: LOG_TARGET,
-                    partition = %partition.name(),
-                    "not enough free space to compact the log; will retry"
+                    partition = %partition.name(), log_dir = %space.disk().log_dir.path().display(),
+                    "the log cannot be compacted until its disk has {missing_mib} MiB more free space"
                 );
-                return abandon(pass, Outcome::TryLater).await;
+                return outcome;
             }
             Ok(Progress::LogChanged) => return abandon(pass, Outcome::TryLater).await,
             Err(error) => {
@@ -98,10 +104,44 @@ pub(super) async fn clean(
     }
 }
 
-fn step(partition: &Partition, pass: &mut CleaningPass) -> Result<Progress, CleaningError> {
-    if !partition.has_space_to_clean(pass.free_space_needed()) {
-        return Ok(Progress::DiskFull);
+/// Takes a step if the rest of the cleaned segment fits. That is checked before every step, so the pass gives way when
+/// producers need the space.
+fn step_within_space(
+    partition: &Partition,
+    partitions: &Weak<HostedPartitions>,
+    pass: &mut CleaningPass,
+    space: &mut CleanerSpace,
+) -> Result<Progress, CleaningError> {
+    let disk = Arc::clone(space.disk());
+    let fits = |pass: &CleaningPass| pass.free_space_needed() <= disk.room.for_cleaner();
+    if !fits(pass) {
+        let hosted = partitions.upgrade().map(|partitions| partitions.all()).unwrap_or_default();
+        for neighbour in hosted.iter().filter(|neighbour| Arc::ptr_eq(&neighbour.disk(), &disk)) {
+            report_removal(neighbour, neighbour.remove_all_deleted_files());
+        }
+        disk.refresh_free_space();
     }
+    let output_bytes = pass.output_bytes();
+    let progress = if fits(pass) {
+        disk.log_dir.pacer().step(PacedJob::Compaction, || {
+            let progress = step(partition, pass);
+            let bytes = if let Ok(Progress::Worked(bytes)) = progress { bytes } else { 0 };
+            (progress, bytes)
+        })?
+    } else if pass.reduce_space_needed()? {
+        Progress::Worked(0)
+    } else {
+        Progress::NoSpace(output_bytes + pass.free_space_needed())
+    };
+    if pass.output_bytes() < output_bytes {
+        // If the disk is short of space, the replaced segments go before the new one counts against the producers.
+        report_removal(partition, partition.remove_deleted_files(clock::now()));
+    }
+    space.set_used(pass.output_bytes());
+    Ok(progress)
+}
+
+fn step(partition: &Partition, pass: &mut CleaningPass) -> Result<Progress, CleaningError> {
     Ok(match pass.step()? {
         CleaningStep::Worked { bytes } => Progress::Worked(bytes),
         CleaningStep::Replace(cleaned) => {

@@ -6,7 +6,8 @@ use vltava_storage::CleaningStats;
 /// The state of the log cleaner as of its last run. Counters are totals since the broker started.
 #[derive(Clone, Copy, Debug)]
 pub struct CleanerStatus {
-    /// Compacted logs that cannot be cleaned until they are truncated or the cleaner's settings change.
+    /// Compacted logs that cannot be cleaned until they are truncated, the cleaner's settings change, or their disk has
+    /// more space.
     pub uncleanable_partitions: usize,
     /// The total size of the uncleanable logs.
     pub uncleanable_bytes: u64,

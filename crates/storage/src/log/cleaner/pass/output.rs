@@ -22,6 +22,12 @@ const WRITEBACK_BYTES: u64 = 512 << 10;
 pub(super) struct Output {
     pub segment: Segment,
     pub bytes_since_index_entry: u64,
+    pub changes: Changes,
+}
+
+/// How a cleaned segment differs from its sources so far.
+#[derive(Debug)]
+pub(super) struct Changes {
     /// The offset after the last batch that was read for it.
     pub source_end: Offset,
     /// Whether any batch was removed, rewritten or added.
@@ -30,24 +36,27 @@ pub(super) struct Output {
     pub drops_marker: bool,
 }
 
+/// What remains of a chunk.
+pub(super) struct CleanedChunk {
+    pub bytes: Vec<u8>,
+    /// With their positions in `bytes`.
+    pub headers: Vec<(u64, BatchHeader)>,
+}
+
+impl Changes {
+    pub(super) const fn new(base_offset: Offset) -> Self {
+        Self { source_end: base_offset, is_changed: false, drops_marker: false }
+    }
+}
+
 impl Output {
     pub(super) fn create(log: &PassLog, group: &Range<usize>) -> Result<Self, StorageError> {
         let segment = Segment::create_cleaned(&log.directory, log.segments[group.start].base_offset)?;
-        Ok(Self {
-            source_end: segment.base_offset,
-            segment,
-            bytes_since_index_entry: 0,
-            is_changed: false,
-            drops_marker: false,
-        })
+        Ok(Self { changes: Changes::new(segment.base_offset), segment, bytes_since_index_entry: 0 })
     }
 
-    pub(super) fn write(
-        &mut self,
-        bytes: &[u8],
-        headers: &[(u64, BatchHeader)],
-        index_interval_bytes: u32,
-    ) -> Result<(), CleaningError> {
+    pub(super) fn write(&mut self, cleaned: &CleanedChunk, index_interval_bytes: u32) -> Result<(), CleaningError> {
+        let CleanedChunk { bytes, headers } = cleaned;
         let start = self.segment.size();
         let end = start + bytes.len() as u64;
         if end > MAX_SEGMENT_BYTES {
