@@ -27,10 +27,14 @@ class ConnectionClosed(Exception):
 class Connection:
     """One TCP connection; requests are answered in order."""
 
-    def __init__(self, port: int, timeout: float = 10.0, host: str = "127.0.0.1"):
-        self.socket = socket.create_connection((host, port), timeout)
+    client_id: str | None = None
+
+    def __init__(self, port: int, timeout: float = 10.0, host: str = "127.0.0.1", *, source: str | None = None,
+                 client_id: str | None = None):
+        self.socket = socket.create_connection((host, port), timeout, (source, 0) if source else None)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.correlation_id = 0
+        self.client_id = client_id
 
     def __enter__(self):
         return self
@@ -40,7 +44,8 @@ class Connection:
 
     def send(self, api_key: int, version: int, body: bytes, flexible: bool = False) -> int:
         self.correlation_id += 1
-        header = struct.pack(">hhih", api_key, version, self.correlation_id, -1) + (b"\0" if flexible else b"")
+        client_id = struct.pack(">h", -1) if self.client_id is None else string(self.client_id)
+        header = struct.pack(">hhi", api_key, version, self.correlation_id) + client_id + (b"\0" if flexible else b"")
         self.socket.sendall(struct.pack(">i", len(header) + len(body)) + header + body)
         return self.correlation_id
 

@@ -18,15 +18,7 @@ NUMBERS = itertools.count()
 
 class NamedConnection(wire.Connection):
     def __init__(self, broker, client_id):
-        super().__init__(broker.port, timeout=60)
-        self.client_id = client_id
-
-    def send(self, api_key, version, body, flexible=False):
-        assert not flexible
-        self.correlation_id += 1
-        frame = struct.pack(">hhi", api_key, version, self.correlation_id) + wire.string(self.client_id) + body
-        self.socket.sendall(struct.pack(">i", len(frame)) + frame)
-        return self.correlation_id
+        super().__init__(broker.port, timeout=60, client_id=client_id)
 
     def produce(self, topic, size):
         """Returns the throttle time in seconds."""

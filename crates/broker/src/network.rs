@@ -5,6 +5,7 @@ pub(crate) mod connection;
 pub mod controller_listener;
 mod conversation;
 pub(crate) mod frame_pools;
+mod limits;
 mod metrics;
 pub mod server;
 pub(crate) mod stream;

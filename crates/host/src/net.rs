@@ -72,7 +72,16 @@ pub fn peer_address(stream: &TcpStream) -> io::Result<IpAddr> {
 }
 
 /// Listens for connections. As in Java, a wildcard address of either family accepts both, where the host has both.
+///
+/// As in Kafka, the connections have TCP keepalive, with the host's intervals. They inherit it from the listener.
 pub async fn bind(host: &str, port: u16) -> io::Result<TcpListener> {
+    let listener = bind_socket(host, port).await?;
+    #[cfg(not(vltava_sim))]
+    socket2::SockRef::from(&listener).set_keepalive(true)?;
+    Ok(listener)
+}
+
+async fn bind_socket(host: &str, port: u16) -> io::Result<TcpListener> {
     #[cfg(not(vltava_sim))]
     if host.parse().is_ok_and(|address: std::net::IpAddr| address.is_unspecified())
         && let Ok(listener) = dual_stack::bind(port)

@@ -47,6 +47,7 @@ use crate::network::connection::encrypted::EncryptedSink;
 use crate::network::connection::login::{Channel, Session};
 use crate::network::connection::reader::{Frame, FrameReader, ReadError};
 use crate::network::connection::writer::{ResponseQueue, WriteError, response_queue};
+use crate::network::limits::{IDLE_AFTER, Slot, TooMany};
 use crate::network::stream::Stream;
 use crate::network::{is_stopped, stopped};
 use crate::quotas::Meter;
@@ -67,6 +68,8 @@ pub(crate) struct Accepted {
     pub(crate) principal: Principal,
     /// On a SASL listener, where the client must log in first.
     pub(crate) sasl: Option<sasl::ServerConfig>,
+    /// `None` if the connection limits do not apply.
+    pub(crate) slot: Option<Slot>,
 }
 
 /// Serves a connection until the client closes it, violates the protocol or stays idle too long, or until `stopping` is
@@ -82,16 +85,20 @@ pub(crate) async fn serve(
     let counters = broker.counters.listeners().get(&listener);
     let _open = counters.map(ListenerCounters::on_opened);
     let ended = AssertUnwindSafe(exchange(Arc::clone(&broker), info, accepted, stopping)).catch_unwind().await;
-    if let (Some(counters), Ok(Err(ended))) = (counters, &ended)
-        && ended.is_invalid_request()
-    {
-        counters.invalid_request.fetch_add(1, Ordering::Relaxed);
+    if let (Some(counters), Ok(Err(ended))) = (counters, &ended) {
+        if ended.is_invalid_request() {
+            counters.invalid_request.fetch_add(1, Ordering::Relaxed);
+        } else if matches!(ended, Ended::OverLimit(_) | Ended::Replaced) {
+            counters.over_limit.fetch_add(1, Ordering::Relaxed);
+        }
     }
     match ended {
         Ok(Ok(())) => debug!(%peer, listener, "connection ended"),
         Ok(Err(Ended::Read(error))) if error.is_ordinary() => debug!(%peer, listener, %error, "connection ended"),
         Ok(Err(Ended::Idle)) => debug!(%peer, listener, "closing a connection that was idle for too long"),
-        Ok(Err(ended @ (Ended::Isolated | Ended::NotLoggedIn | Ended::OverBudget))) => {
+        Ok(Err(
+            ended @ (Ended::Isolated | Ended::NotLoggedIn | Ended::OverBudget | Ended::OverLimit(_) | Ended::Replaced),
+        )) => {
             debug!(%peer, listener, "closing connection: {ended}")
         }
         Ok(Err(ended)) => warn!(%peer, listener, "closing connection: {ended}"),
@@ -120,6 +127,11 @@ enum Ended {
     /// Admission has logged the reason.
     #[error("a request exceeded its memory budget and has no error response")]
     OverBudget,
+    /// It is logged already, at a limited rate.
+    #[error(transparent)]
+    OverLimit(#[from] TooMany),
+    #[error("the connection was idle, and a new one needs its slot")]
+    Replaced,
 }
 
 impl Ended {
@@ -141,7 +153,7 @@ async fn exchange(
 ) -> Result<(), Ended> {
     let network = &broker.config.network;
     let idle = network.connections_max_idle;
-    let Accepted { transport, first_bytes, principal, sasl } = accepted;
+    let Accepted { transport, first_bytes, principal, sasl, mut slot } = accepted;
     let (responses, queued) = response_queue(network.max_requests_in_flight);
     let socket = if let Stream::Socket(socket) = &transport { socket.buffers() } else { None };
     let is_tls = matches!(transport, Stream::Socket(Transport::Tls(_)));
@@ -175,10 +187,11 @@ async fn exchange(
     let _registration = socket
         .map(|socket| broker.connection_buffers.register(socket, is_tls, responses.usage(), writer.abort_handle()));
 
+    let identity = (principal, sasl);
     let ended = tokio::select! {
         biased;
         () = responses.closed() => Ok(()),
-        ended = handle_requests(&broker, &info, principal, sasl, &mut frames, &responses, &mut stopping) => ended,
+        ended = handle_requests(&broker, &info, identity, slot.as_mut(), &mut frames, &responses, &mut stopping) => ended,
     };
     drop(responses);
     match tokio::time::timeout(CLOSING_TIMEOUT, &mut writer).await {
@@ -194,8 +207,8 @@ async fn exchange(
 async fn handle_requests<R: AsyncRead + Unpin>(
     broker: &Arc<Broker>,
     info: &ConnectionInfo,
-    mut principal: Principal,
-    sasl: Option<sasl::ServerConfig>,
+    (mut principal, sasl): (Principal, Option<sasl::ServerConfig>),
+    mut slot: Option<&mut Slot>,
     frames: &mut FrameReader<R>,
     responses: &ResponseQueue,
     stopping: &mut watch::Receiver<bool>,
@@ -215,12 +228,13 @@ async fn handle_requests<R: AsyncRead + Unpin>(
     let share_sessions = ConnectionGuard::new(broker);
     // Of the last request's API, which a busy connection repeats.
     let mut durations: Option<(ApiKey, Histogram)> = None;
+    let mut is_first_request = true;
     loop {
         responses.wait_until_below(MAX_UNWRITTEN_BYTES).await;
         // The frame comes first, because waiting for the stop takes a lock that all connections share.
         let frame = tokio::select! {
             biased;
-            frame = next_frame(frames, responses, idle) => frame?,
+            frame = next_frame(frames, responses, idle, slot.as_deref()) => frame?,
             () = stopped(stopping) => None,
         };
         let Some(frame) = frame.filter(|_| !is_stopped(stopping)) else { return Ok(()) };
@@ -239,6 +253,19 @@ async fn handle_requests<R: AsyncRead + Unpin>(
                 continue;
             }
             session.check(broker, info)?;
+        }
+        if let Ok(Incoming::Request { header, .. }) = &incoming {
+            if std::mem::take(&mut is_first_request)
+                && let Some(slot) = &mut slot
+            {
+                slot.identify(header.client_id.as_deref().unwrap_or_default()).inspect_err(|limit| {
+                    if slot.should_log_rejection(Instant::now()) {
+                        warn!(peer = %info.peer, listener = info.listener, "connection refused: {limit}");
+                    }
+                })?;
+            }
+            // A share consumer is silent while it processes records, and would lose them with its connection.
+            slot.take_if(|_| header.api == ApiKey::ShareFetch);
         }
         let mut meter = Meter::default();
         let answer = match incoming {
@@ -308,26 +335,52 @@ async fn handle_requests<R: AsyncRead + Unpin>(
     }
 }
 
-/// The next frame, or `None` if the client closed the connection. The idle timeout does not apply while requests are in
-/// flight, or while a frame is arriving or waits for memory.
+/// The next frame, or `None` if the client closed the connection. A connection is not idle while requests are in flight,
+/// or while a frame is arriving or waits for memory. An idle one offers `slot` to new connections.
 async fn next_frame<R: AsyncRead + Unpin>(
     frames: &mut FrameReader<R>,
     responses: &ResponseQueue,
-    idle: Option<Duration>,
+    max_idle: Option<Duration>,
+    slot: Option<&Slot>,
 ) -> Result<Option<Frame>, Ended> {
-    let Some(idle) = idle else { return Ok(frames.next().await?) };
+    let max_idle = max_idle.unwrap_or(Duration::MAX);
+    let (interval, mut idle) = (max_idle.min(IDLE_AFTER), Duration::ZERO);
     loop {
         let received = frames.received_bytes();
         tokio::select! {
             biased;
             frame = frames.next() => return Ok(frame?),
             // A frame that has already arrived needs no timer.
-            () = async { tokio::time::sleep(idle).await } => {}
+            () = async { tokio::time::sleep(interval).await } => {}
         }
-        if !responses.has_unwritten() && !frames.is_pushed_back() && frames.received_bytes() == received {
+        if responses.has_unwritten() || frames.is_pushed_back() || frames.received_bytes() != received {
+            idle = Duration::ZERO;
+            continue;
+        }
+        idle += interval;
+        if idle >= max_idle {
             return Err(Ended::Idle);
         }
+        if received == 0 {
+            // Boxed, so that it does not enlarge the future of every request.
+            Box::pin(stay_idle(frames, max_idle - idle, slot)).await?;
+            idle = Duration::ZERO;
+        }
     }
+}
+
+/// Returns when the client sends again or disconnects.
+async fn stay_idle<R: AsyncRead + Unpin>(
+    frames: &mut FrameReader<R>,
+    limit: Duration,
+    slot: Option<&Slot>,
+) -> Result<(), Ended> {
+    let activity = tokio::time::timeout(limit, frames.activity());
+    let outcome = match slot {
+        Some(slot) => slot.offer().until(activity).await.ok_or(Ended::Replaced)?,
+        None => activity.await,
+    };
+    Ok(outcome.map_err(|_| Ended::Idle)??)
 }
 
 /// A request that waits for other clients must not keep the memory that their frames need.

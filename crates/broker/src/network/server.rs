@@ -3,8 +3,6 @@
 //! Listeners accept connections before the broker is ready, because the quorum must form first, possibly over a
 //! listener that nodes share with clients. A client that connects early waits briefly for [`Server::open`].
 
-mod limits;
-
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -16,7 +14,7 @@ use bytes::BytesMut;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-use tracing::{debug, info, warn};
+use tracing::{debug, error, info, warn};
 use vltava_host::net::{Detached, TcpListener};
 use vltava_host::task::{self, JoinHandle};
 use vltava_host::{data_threads, fs};
@@ -30,7 +28,7 @@ use crate::Broker;
 use crate::api::ConnectionInfo;
 use crate::config::{BrokerConfig, HostPort, Listener};
 use crate::network::connection::Accepted;
-use crate::network::server::limits::{Bounds, ConnectionLimits, Slot, TooMany};
+use crate::network::limits::{Bounds, ConnectionLimits, Slot, TooMany};
 use crate::network::stream::Stream;
 use crate::network::{connection, stopped};
 use crate::quotas::connection_rate::Verdict;
@@ -104,7 +102,20 @@ impl Shared {
     /// Until the broker is open, only the static limits are known.
     fn take_slot(&self, ip: IpAddr) -> Result<Slot, TooMany> {
         let image = self.broker.borrow().as_ref().map(|broker| broker.image()).unwrap_or_default();
-        self.limits.admit(ip, Bounds::new(&self.config.with_image(&image), ip, fs::max_open_files(), self.memory))
+        let bounds = Bounds::new(&self.config.with_image(&image), ip, fs::max_open_files(), self.memory);
+        if let Some(holder) = self.limits.holder_to_report(bounds, Instant::now()) {
+            // The counts are fields, so that the log drops repeats.
+            error!(
+                name: "every-30-seconds",
+                from_address = holder.from_address,
+                from_client = holder.from_client,
+                idle = holder.idle,
+                "the limit of {} connections is reached, and {holder} holds the most; restart that client if it leaks \
+                 connections, or else raise the lowest of max.connections, vltava.memory.bytes and the open-file limit",
+                holder.limit
+            );
+        }
+        self.limits.admit(ip, bounds)
     }
 }
 
@@ -261,7 +272,7 @@ async fn accept(listener: TcpListener, name: String, listener_security: Listener
 
 /// Serves one connection, if the connection limits allow it.
 async fn admit(stream: Detached, info: ConnectionInfo, listener_security: ListenerSecurity, mut shared: Shared) {
-    let (accepted, _slot) = match receive(stream, &info, &listener_security, &shared).await {
+    let accepted = match receive(stream, &info, &listener_security, &shared).await {
         Ok(Some(received)) => received,
         Ok(None) => return,
         Err(error) => return debug!(peer = %info.peer, listener = info.listener, "connection dropped: {error}"),
@@ -284,7 +295,7 @@ async fn receive(
     info: &ConnectionInfo,
     listener_security: &ListenerSecurity,
     shared: &Shared,
-) -> io::Result<Option<(Accepted, Slot)>> {
+) -> io::Result<Option<Accepted>> {
     let stream = stream.attach()?;
     let ((transport, principal, first_bytes), slot) = match &listener_security.gate {
         // The limits do not apply to nodes, so on a shared listener the slot is taken only after the first bytes.
@@ -302,8 +313,8 @@ async fn receive(
     };
     let first_bytes = BytesMut::from(&first_bytes[..]);
     let transport = Stream::Socket(transport);
-    let accepted = Accepted { transport, first_bytes, principal, sasl: listener_security.listener.sasl().cloned() };
-    Ok(Some((accepted, slot)))
+    let sasl = listener_security.listener.sasl().cloned();
+    Ok(Some(Accepted { transport, first_bytes, principal, sasl, slot: Some(slot) }))
 }
 
 /// Waits until the broker is open to clients.

@@ -135,7 +135,7 @@ pub fn serve_peer(broker: Arc<Broker>, connection: Transport, peer: SocketAddr) 
 fn serve(broker: Arc<Broker>, transport: Stream, peer: SocketAddr) {
     let info = ConnectionInfo { peer, listener: LISTENER.to_owned() };
     let principal = Principal::user("vltava-schema-registry");
-    let accepted = Accepted { transport, first_bytes: BytesMut::new(), principal, sasl: None };
+    let accepted = Accepted { transport, first_bytes: BytesMut::new(), principal, sasl: None, slot: None };
     task::spawn(async move {
         // The registry closes the connection when this broker stops leading.
         let (_never, stopping) = watch::channel(false);

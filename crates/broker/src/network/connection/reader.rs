@@ -183,6 +183,13 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         self.transfer.is_some() && !self.is_reserved() && self.buffer.len() >= self.pools.free_bytes
     }
 
+    /// Waits until bytes arrive or the stream ends, and keeps them for [`Self::next`]. Cancel-safe.
+    pub(super) async fn activity(&mut self) -> Result<(), ReadError> {
+        let count = self.stream.read_buf(&mut (&mut self.buffer).limit(READ_AHEAD_BYTES)).await?;
+        self.usage.transferred.fetch_add(count, Relaxed);
+        Ok(())
+    }
+
     /// Waits until the stream ends or fails, and keeps what arrives for [`Self::next`]. It does not see an end that follows
     /// more than [`MAX_READ_AHEAD_BYTES`]. Cancel-safe.
     pub(super) async fn closed(&mut self) {
