@@ -319,6 +319,8 @@ def test_metrics_account_for_every_record(make_cluster):
     }
     wait_for("the counts", lambda: expected.items() <= metrics().items(), interval=0.2)
     assert 0 < metrics()["oldest_record_seconds"] <= time.time() - produced + 0.001
+    of_topic = group.cluster.brokers[0].metric('vltava_share_topic_oldest_record_seconds{group="jobs",topic="jobs"}')
+    assert 0 < of_topic <= time.time() - produced + 0.001
     member.close()
     group.configure({DEAD_LETTER_TOPIC: ""})
     require(group.cluster, "DeleteGroups", 2, GroupsNames=[group.name])

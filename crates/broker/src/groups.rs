@@ -15,8 +15,8 @@ use tokio::sync::watch;
 use vltava_coordinator::Outcome;
 use vltava_coordinator::group::ServiceEvent::{self, Classic};
 use vltava_coordinator::group::{
-    Caller, ClusterSource, CommittedOffsets, GroupEvent, GroupResponse, GroupService, ServiceResponse, TopicExists,
-    TopicFilter,
+    Caller, ClusterSource, CommittedOffsets, Consumption, GroupEvent, GroupResponse, GroupService, ServiceResponse,
+    TopicExists, TopicFilter,
 };
 use vltava_host::{random, task};
 use vltava_metadata::ClusterImage;
@@ -275,6 +275,16 @@ impl GroupCoordinators {
             }
         }
         committed
+    }
+
+    /// What each local group consumes. Skips shards that are loading.
+    async fn consumption(&self) -> Vec<Consumption> {
+        let mut all = Vec::new();
+        for shard in self.shards.handles() {
+            let outcome = shard.ask(|token| ServiceEvent::Consumption { token }).await;
+            all.extend(expect_response!(outcome, ServiceResponse::Consumption(groups) => groups).unwrap_or_default());
+        }
+        all
     }
 }
 

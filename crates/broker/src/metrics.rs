@@ -4,6 +4,7 @@
 //! Label cardinality is bounded: about sixty API names, the listener names and the SASL mechanisms.
 
 mod counters;
+pub(crate) mod group_series;
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;

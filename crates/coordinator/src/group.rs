@@ -16,6 +16,7 @@
 mod admin;
 mod classic;
 mod consumer;
+mod consumption;
 mod epoch_group;
 mod instances;
 mod offset_expiry;
@@ -57,6 +58,7 @@ pub use consumer::{
     Assignor, ClusterSnapshot, ClusterSource, ConsumerGroupConfig, GroupTimings, MigrationPolicy, TopicFilter, Topics,
     is_valid_pattern,
 };
+pub use consumption::Consumption;
 use offset_expiry::OffsetExpiry;
 use offset_index::OffsetIndex;
 use offsets::{CommitKind, PendingPolicy};
@@ -164,7 +166,7 @@ pub enum GroupEvent {
         token: Token,
         group_ids: Vec<String>,
     },
-    /// Lists the committed offsets, for the consumer lag metrics.
+    /// Lists the committed offsets.
     CommittedOffsets {
         token: Token,
         /// The most offsets to return. Groups are returned in name order, and never in part.

@@ -104,6 +104,41 @@ tests:
             exp_annotations:
               summary: "queue stuck has not finished a record of jobs after 40m 0s"
 
+  - name: a late group is reported once, with or without series for its partitions
+    interval: 1m
+    input_series:
+      - series: vltava_group_topic_lag_seconds{group="large", topic="t"}
+        values: 600x6
+      - series: vltava_group_topic_lag_seconds{group="small", topic="t"}
+        values: 600x6
+      - series: vltava_group_lag_seconds{group="small", topic="t", partition="0"}
+        values: 600x6
+      - series: vltava_group_lag_seconds{group="on-an-older-broker", topic="t", partition="0"}
+        values: 600x6
+      - series: vltava_group_topic_lag_seconds{group="fine", topic="t"}
+        values: 60x6
+      - series: vltava_share_topic_oldest_record_seconds{group="large-queue", topic="t"}
+        values: 2400x6
+    alert_rule_test:
+      - alertname: GroupLate
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {group: large, topic: t}
+            exp_annotations:
+              summary: "large is 10m 0s behind in t"
+          - exp_labels: {group: small, topic: t}
+            exp_annotations:
+              summary: "small is 10m 0s behind in t"
+          - exp_labels: {group: on-an-older-broker, topic: t}
+            exp_annotations:
+              summary: "on-an-older-broker is 10m 0s behind in t"
+      - alertname: QueueLate
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {group: large-queue, topic: t}
+            exp_annotations:
+              summary: "queue large-queue has not finished a record of t after 40m 0s"
+
   - name: a lasting outage of the object store is reported
     interval: 1m
     input_series:

@@ -87,14 +87,15 @@ groups:
           summary: "the certificate {{ $labels.subject }} of listener {{ $labels.listener }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
 
       - alert: GroupLate
-        expr: max by (group, topic) (vltava_group_lag_seconds) > 300
+        # Brokers of older releases have only the series for partitions.
+        expr: max by (group, topic) (vltava_group_topic_lag_seconds or vltava_group_lag_seconds) > 300
         for: 5m
         annotations:
           summary: "{{ $labels.group }} is {{ $value | humanizeDuration }} behind in {{ $labels.topic }}"
 
       - alert: QueueLate
         # Twice the default of vltava.share.redelivery.backoff.max.ms, because a record ages during its back-off too.
-        expr: max by (group, topic) (vltava_share_oldest_record_seconds) > 1800
+        expr: max by (group, topic) (vltava_share_topic_oldest_record_seconds or vltava_share_oldest_record_seconds) > 1800
         for: 5m
         annotations:
           summary: "queue {{ $labels.group }} has not finished a record of {{ $labels.topic }} after {{ $value | humanizeDuration }}"

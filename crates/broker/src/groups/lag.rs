@@ -2,50 +2,89 @@
 //!
 //! Lag is reported for every offset committed to a local coordinator, even if its group is empty: a stopped consumer is
 //! the case that matters most. The coordinator has the committed offsets and the partition leaders have the logs, so
-//! this module polls the leaders. The cost is bounded: it tracks at most [`MAX_OFFSETS`] offsets, sends one request at
-//! a time, and does not read a log again for an offset that has not moved.
+//! this module polls the leaders. It sends one request at a time, and does not read a log again for an offset that has not
+//! moved. `metrics::group_series` bounds the rate of the polls and the number of series.
+//!
+//! A subscribed partition without a committed offset is measured from its high watermark when it was first seen. The
+//! consumer's `auto.offset.reset` is unknown here, and with `latest` it rightly never reads the older records.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use tokio::time::Duration;
-use vltava_coordinator::group::{CommittedOffset, CommittedOffsets};
+use vltava_coordinator::group::{CommittedOffset, Consumption};
+use vltava_host::clock;
 use vltava_metadata::ClusterImage;
 use vltava_peer::positions::{LagInfo, Position};
-use vltava_types::{Offset, TimestampMs, TopicPartition};
+use vltava_types::{Offset, PartitionIndex, TimestampMs, TopicPartition};
 
 use crate::Broker;
+use crate::metrics::group_series::{Liveness, poll_interval, with_partition_series};
 
-/// How often the partition leaders are polled.
-const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// A group without members counts as live for this long after a commit.
+const RECENT_COMMIT_MS: i64 = 60 * 60 * 1000;
 
-/// The most offsets to track. Further offsets only count towards [`Lags::unknown`].
-const MAX_OFFSETS: usize = 5_000;
+/// The assumed offset of a partition without a commit follows the high watermark for this many polls. By the last of them,
+/// a new consumer has chosen its position.
+const SETTLING_POLLS: u8 = 2;
 
 /// The result of the latest poll.
 #[derive(Debug, Default)]
 pub struct GroupLags {
     latest: Mutex<Arc<Lags>>,
+    topics: Mutex<Arc<[TopicLag]>>,
     streams_groups: Mutex<BTreeMap<&'static str, usize>>,
 }
 
 /// The lag of the groups whose coordinator is here.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lags {
+    /// A limited number, of live groups first. [`GroupLags::topics`] covers all groups.
     pub partitions: Vec<PartitionLag>,
-    /// The number of committed offsets with unknown lag, because there are too many or the leader did not respond.
+    /// The number of partitions that are left out, because there are too many or the leader did not respond.
     pub unknown: usize,
 }
 
 /// How far a group is behind in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionLag {
+    /// The offset is an assumed one unless [`Self::has_commit`].
     pub committed: CommittedOffset,
+    origin: Origin,
     info: LagInfo,
 }
 
+/// How far a group is behind in one topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TopicLag {
+    records: i64,
+    /// The partition with the oldest record that the group has not consumed.
+    oldest: PartitionLag,
+}
+
+/// Where a partition's offset comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Origin {
+    Commit,
+    /// The high watermark at the last of `polls` polls.
+    Assumed {
+        polls: u8,
+    },
+}
+
+impl Origin {
+    const fn is_settling(self) -> bool {
+        matches!(self, Self::Assumed { polls } if polls < SETTLING_POLLS)
+    }
+}
+
 impl PartitionLag {
+    /// Whether the group has committed an offset in this partition.
+    #[must_use]
+    pub fn has_commit(&self) -> bool {
+        self.origin == Origin::Commit
+    }
+
     /// The distance from the committed offset to the high watermark. As in Kafka, it includes compacted offsets.
     #[must_use]
     pub fn records(&self) -> i64 {
@@ -64,7 +103,44 @@ impl PartitionLag {
     }
 }
 
+impl TopicLag {
+    /// `partitions` are all of one group and topic.
+    fn of(partitions: &[PartitionLag]) -> Option<Self> {
+        let age = |lag: &&PartitionLag| (lag.records() == 0, lag.info.timestamp.is_none(), lag.info.timestamp);
+        let oldest = partitions.iter().min_by_key(age)?.clone();
+        Some(Self { records: partitions.iter().map(PartitionLag::records).fold(0, i64::saturating_add), oldest })
+    }
+
+    #[must_use]
+    pub fn group_id(&self) -> &str {
+        &self.oldest.committed.group_id
+    }
+
+    #[must_use]
+    pub fn topic(&self) -> &str {
+        &self.oldest.committed.topic
+    }
+
+    /// The sum of [`PartitionLag::records`].
+    #[must_use]
+    pub const fn records(&self) -> i64 {
+        self.records
+    }
+
+    /// The maximum of [`PartitionLag::seconds`].
+    #[must_use]
+    pub fn seconds(&self, now: TimestampMs) -> Option<f64> {
+        self.oldest.seconds(now)
+    }
+}
+
 impl GroupLags {
+    /// The lag of every group in each of its topics.
+    #[must_use]
+    pub fn topics(&self) -> Arc<[TopicLag]> {
+        Arc::clone(&self.topics.lock())
+    }
+
     #[must_use]
     pub fn latest(&self) -> Arc<Lags> {
         Arc::clone(&self.latest.lock())
@@ -79,72 +155,101 @@ impl GroupLags {
 
 /// Refreshes the lags periodically until the broker is dropped.
 pub(crate) async fn refresh_periodically(broker: Weak<Broker>) {
+    let mut all = Lags::default();
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::time::sleep(poll_interval(all.partitions.len() + all.unknown)).await;
         let Some(broker) = broker.upgrade() else { return };
         let streams_groups = broker.groups.count_streams_groups().await;
         *broker.group_lags.streams_groups.lock() = streams_groups;
-        let lags = poll(&broker).await;
-        *broker.group_lags.latest.lock() = Arc::new(lags);
+
+        let (groups, now) = (broker.groups.consumption().await, clock::now());
+        let liveness = groups.iter().map(|group| (group.group_id.clone(), liveness(group, now))).collect();
+        let image = broker.image();
+        let plan = Plan::new(groups, &image, &all);
+        let positions: Vec<_> = plan.entries.iter().map(|entry| entry.position).collect();
+        all = plan.into_lags(&broker.replicas.ask_leaders(&image, &positions).await);
+
+        let (limited, topics) = (Arc::new(all.limited(&liveness)), all.by_topic());
+        *broker.group_lags.latest.lock() = limited;
+        *broker.group_lags.topics.lock() = topics;
     }
 }
 
-async fn poll(broker: &Broker) -> Lags {
-    let committed = broker.groups.committed_offsets(MAX_OFFSETS).await;
-    let image = broker.image();
-    let plan = Plan::new(committed, &image, &broker.group_lags.latest());
-    let positions: Vec<_> = plan.entries.iter().map(|entry| entry.position).collect();
-    plan.into_lags(&broker.replicas.ask_leaders(&image, &positions).await)
+fn liveness(group: &Consumption, now: TimestampMs) -> Liveness {
+    match group.last_commit {
+        _ if group.has_members => Liveness::HasMembers,
+        Some(at) if now.value().saturating_sub(at.value()) < RECENT_COMMIT_MS => Liveness::CommittedRecently,
+        _ => Liveness::Abandoned,
+    }
 }
 
-/// The committed offsets of one poll, with the results of the previous poll.
+/// Both methods rely on the order of a [`Plan`].
+impl Lags {
+    fn limited(&self, liveness: &BTreeMap<String, Liveness>) -> Self {
+        let groups = self.partitions.chunk_by(|a, b| a.committed.group_id == b.committed.group_id);
+        let chosen = with_partition_series(groups.map(|lags| {
+            let group_id = lags[0].committed.group_id.as_str();
+            (liveness[group_id], group_id, lags.len())
+        }));
+        let is_chosen = |lag: &&PartitionLag| chosen.contains(lag.committed.group_id.as_str());
+        let partitions: Vec<_> = self.partitions.iter().filter(is_chosen).cloned().collect();
+        Self { unknown: self.unknown + self.partitions.len() - partitions.len(), partitions }
+    }
+
+    fn by_topic(&self) -> Arc<[TopicLag]> {
+        let is_same = |a: &CommittedOffset, b: &CommittedOffset| a.group_id == b.group_id && a.topic == b.topic;
+        self.partitions.chunk_by(|a, b| is_same(&a.committed, &b.committed)).filter_map(TopicLag::of).collect()
+    }
+}
+
+/// The partitions of one poll, with the results of the previous poll. Those of one group and topic are adjacent.
 #[derive(Debug, PartialEq, Eq)]
 struct Plan {
     entries: Vec<Entry>,
-    unknown: usize,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 struct Entry {
     committed: CommittedOffset,
+    origin: Origin,
     position: Position,
-    /// The leader's previous response, if the committed offset has not moved since.
+    /// The leader's previous response, if the offset has not moved since.
     known: Option<LagInfo>,
 }
 
 impl Plan {
-    fn new(committed: CommittedOffsets, image: &ClusterImage, previous: &Lags) -> Self {
-        let known: BTreeMap<&CommittedOffset, LagInfo> =
-            previous.partitions.iter().map(|lag| (&lag.committed, lag.info)).collect();
-        let entries = committed.offsets.into_iter().filter_map(|committed| {
-            let topic = image.topic_by_name(&committed.topic)?;
-            // An offset of a deleted topic says nothing about a new one of the same name.
-            if !committed.topic_id.is_zero() && committed.topic_id != topic.topic_id {
-                return None;
+    fn new(groups: Vec<Consumption>, image: &ClusterImage, previous: &Lags) -> Self {
+        let mut by_group = BTreeMap::<&str, Vec<&PartitionLag>>::new();
+        previous.partitions.iter().for_each(|lag| by_group.entry(&lag.committed.group_id).or_default().push(lag));
+        let mut entries = Vec::new();
+        for group in groups {
+            let previous = by_group.remove(group.group_id.as_str()).unwrap_or_default().into_iter();
+            let previous: BTreeMap<_, _> =
+                previous.map(|lag| ((lag.committed.topic.as_str(), lag.committed.partition), lag)).collect();
+            for (committed, origin) in partitions_of(group, image) {
+                let previous = previous.get(&(committed.topic.as_str(), committed.partition)).copied();
+                entries.push(Entry::new(committed, origin, previous));
             }
-            topic.partition(committed.partition)?;
-            let known = known.get(&committed).copied();
-            let position = Position {
-                partition: TopicPartition { topic_id: topic.topic_id, partition: committed.partition },
-                offset: committed.offset.max(Offset(0)),
-                with_timestamp: known.is_none_or(|known| known.timestamp.is_none()),
-            };
-            Some(Entry { committed, position, known })
-        });
-        Self { entries: entries.collect(), unknown: committed.untold }
+        }
+        Self { entries }
     }
 
     /// An entry without a response keeps its previous result, so its lag in seconds keeps growing while there is no
     /// leader.
     fn into_lags(self, responses: &BTreeMap<usize, LagInfo>) -> Lags {
-        let mut lags = Lags { partitions: Vec::with_capacity(self.entries.len()), unknown: self.unknown };
-        for (index, Entry { committed, known, .. }) in self.entries.into_iter().enumerate() {
+        let mut lags = Lags { partitions: Vec::with_capacity(self.entries.len()), unknown: 0 };
+        for (index, Entry { mut committed, mut origin, known, .. }) in self.entries.into_iter().enumerate() {
             let known_timestamp = known.and_then(|known| known.timestamp);
             let response = responses
                 .get(&index)
                 .map(|response| LagInfo { timestamp: response.timestamp.or(known_timestamp), ..*response });
+            if let (Some(info), Origin::Assumed { polls }) = (response, origin)
+                && origin.is_settling()
+            {
+                (committed.offset, origin) = (info.high_watermark, Origin::Assumed { polls: polls + 1 });
+            }
             match response.or(known) {
-                Some(info) => lags.partitions.push(PartitionLag { committed, info }),
+                Some(info) => lags.partitions.push(PartitionLag { committed, origin, info }),
                 None => lags.unknown += 1,
             }
         }
@@ -152,16 +257,59 @@ impl Plan {
     }
 }
 
+impl Entry {
+    fn new(mut committed: CommittedOffset, mut origin: Origin, previous: Option<&PartitionLag>) -> Self {
+        let previous = previous.filter(|lag| lag.committed.topic_id == committed.topic_id);
+        if let Some(assumed) = previous.filter(|lag| !lag.has_commit() && origin != Origin::Commit) {
+            (committed.offset, origin) = (assumed.committed.offset, assumed.origin);
+        }
+        let known = previous.filter(|lag| lag.committed.offset == committed.offset).map(|lag| lag.info);
+        let position = Position {
+            partition: TopicPartition { topic_id: committed.topic_id, partition: committed.partition },
+            // For an offset beyond the log, a leader returns its high watermark and reads nothing.
+            offset: if origin.is_settling() { Offset(i64::MAX) } else { committed.offset.max(Offset(0)) },
+            with_timestamp: known.is_none_or(|known| known.timestamp.is_none()),
+        };
+        Self { committed, origin, position, known }
+    }
+}
+
+/// The existing partitions in which a group has an offset or to which it subscribes, in order and with their topic ids.
+fn partitions_of(group: Consumption, image: &ClusterImage) -> Vec<(CommittedOffset, Origin)> {
+    let committed = group.offsets.into_iter().filter_map(|committed| {
+        let topic = image.topic_by_name(&committed.topic)?;
+        // An offset of a deleted topic says nothing about a new one of the same name.
+        if !committed.topic_id.is_zero() && committed.topic_id != topic.topic_id {
+            return None;
+        }
+        topic.partition(committed.partition)?;
+        Some((CommittedOffset { topic_id: topic.topic_id, ..committed }, Origin::Commit))
+    });
+    let mut partitions: Vec<_> = committed.collect();
+    let with_commit: BTreeSet<_> = partitions.iter().map(|(it, _)| (it.topic_id, it.partition)).collect();
+    for name in group.subscribed {
+        let Some(topic) = image.topic_by_name(&name) else { continue };
+        let indexes = (0..).map(PartitionIndex).take_while(|index| topic.partition(*index).is_some());
+        partitions.extend(indexes.filter(|index| !with_commit.contains(&(topic.topic_id, *index))).map(|partition| {
+            let (group_id, topic_id) = (group.group_id.clone(), topic.topic_id);
+            let assumed = CommittedOffset { group_id, topic: name.clone(), topic_id, partition, offset: Offset(-1) };
+            (assumed, Origin::Assumed { polls: 0 })
+        }));
+    }
+    partitions.sort_by(|(a, _), (b, _)| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+    partitions
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
 
-    use vltava_coordinator::group::{CommittedOffset, CommittedOffsets};
+    use vltava_coordinator::group::{CommittedOffset, Consumption};
     use vltava_metadata::{ClusterImage, MetadataRecord, PartitionRecord};
     use vltava_peer::positions::LagInfo;
     use vltava_types::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionIndex, TimestampMs, TopicId};
 
-    use super::{Lags, PartitionLag, Plan};
+    use super::{Lags, Liveness, Origin, PartitionLag, Plan, liveness};
 
     const TOPIC: TopicId = TopicId(vltava_types::Uuid([1; 16]));
 
@@ -204,15 +352,20 @@ mod tests {
     }
 
     fn lag(offset: i64, info: LagInfo) -> PartitionLag {
-        PartitionLag { committed: committed(TOPIC, 0, offset), info }
+        PartitionLag { committed: committed(TOPIC, 0, offset), origin: Origin::Commit, info }
+    }
+
+    fn group(offsets: Vec<CommittedOffset>) -> Consumption {
+        let mut group = Consumption::default();
+        (group.group_id, group.offsets) = ("g".to_owned(), offsets);
+        group
     }
 
     /// Runs one poll for an offset in partition 0, given the previous result and the leader's response. Returns whether
     /// the poll requested a timestamp, and the new lags.
     fn poll(offset: i64, previous: Option<PartitionLag>, answer: Option<LagInfo>) -> (bool, Lags) {
-        let offsets = CommittedOffsets { offsets: vec![committed(TOPIC, 0, offset)], untold: 0 };
         let previous = Lags { partitions: previous.into_iter().collect(), unknown: 0 };
-        let plan = Plan::new(offsets, &image(), &previous);
+        let plan = Plan::new(vec![group(vec![committed(TOPIC, 0, offset)])], &image(), &previous);
         let with_timestamp = plan.entries[0].position.with_timestamp;
         (with_timestamp, plan.into_lags(&answer.map(|answer| (0, answer)).into_iter().collect()))
     }
@@ -264,8 +417,50 @@ mod tests {
             gone.topic = "gone".to_owned();
             gone
         }];
-        let plan = Plan::new(CommittedOffsets { offsets, untold: 40 }, &image(), &Lags::default());
+        let plan = Plan::new(vec![group(offsets)], &image(), &Lags::default());
         let lags = plan.into_lags(&BTreeMap::from([(0, info(9, None))]));
-        assert_eq!((lags.partitions.len(), lags.unknown), (1, 41));
+        assert_eq!((lags.partitions.len(), lags.unknown), (1, 1));
+    }
+
+    #[test]
+    fn a_partition_without_a_commit_counts_only_the_records_since_its_consumer_started() {
+        let (mut subscriber, mut lags) = (group(vec![]), Lags::default());
+        subscriber.subscribed = ["t", "missing"].map(str::to_owned).into();
+        let mut poll = |group: &Consumption, high_watermark| {
+            let plan = Plan::new(vec![group.clone()], &image(), &lags);
+            lags = plan.into_lags(&BTreeMap::from([(0, info(high_watermark, None))]));
+            assert_eq!((lags.partitions.len(), lags.unknown), (1, 1));
+            (lags.partitions[0].has_commit(), lags.partitions[0].records())
+        };
+        let seen = [100, 110, 110, 115, 130].map(|high_watermark| poll(&subscriber, high_watermark));
+        assert_eq!(seen, [0, 0, 0, 5, 20].map(|records| (false, records)));
+        subscriber.offsets.push(committed(TOPIC, 0, 1));
+        assert_eq!(poll(&subscriber, 130), (true, 129));
+    }
+
+    #[test]
+    fn a_group_above_the_limit_keeps_the_lag_of_its_topics() {
+        let of = |group_id: &str, mut lag: PartitionLag| {
+            lag.committed.group_id = group_id.to_owned();
+            lag
+        };
+        // The first has the cached timestamp of a consumed record.
+        let mut partitions = vec![of("abandoned", lag(10, info(10, Some(1_000)))); 4_997];
+        partitions.extend([Some(6_000), Some(4_000), None].map(|written| of("abandoned", lag(7, info(10, written)))));
+        partitions.push(of("live", lag(10, info(10, None))));
+        let all = Lags { partitions, unknown: 2 };
+        let ranks = [("abandoned".to_owned(), Liveness::Abandoned), ("live".to_owned(), Liveness::HasMembers)];
+        assert_eq!(all.limited(&ranks.into()), Lags { partitions: all.partitions[5_000..].to_vec(), unknown: 5_002 });
+        let topics = all.by_topic();
+        let topics = topics.iter().map(|lag| (lag.group_id(), lag.records(), lag.seconds(TimestampMs(10_000))));
+        assert_eq!(topics.collect::<Vec<_>>(), [("abandoned", 9, Some(6.0)), ("live", 0, Some(0.0))]);
+    }
+
+    #[test]
+    fn a_group_without_members_is_live_while_it_commits() {
+        let mut group = group(vec![]);
+        group.last_commit = Some(TimestampMs(0));
+        let after_minutes = [59, 60].map(|minutes| liveness(&group, TimestampMs(minutes * 60_000)));
+        assert_eq!(after_minutes, [Liveness::CommittedRecently, Liveness::Abandoned]);
     }
 }

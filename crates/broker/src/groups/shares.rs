@@ -69,19 +69,16 @@ impl GroupCoordinators {
         expect_response!(outcome, Share(ShareResponse::Offsets { offsets, .. }) => offsets)
     }
 
-    /// About `limit` offsets of the local share groups, and the number of the others. Skips shards that are loading.
-    pub(crate) async fn all_share_offsets(&self, limit: usize) -> (Vec<ShareOffset>, usize) {
-        let (mut all, mut others) = (Vec::new(), 0);
+    /// The offsets of the local share groups. Skips shards that are loading.
+    pub(crate) async fn all_share_offsets(&self) -> Vec<ShareOffset> {
+        let mut all = Vec::new();
         for shard in self.shards.handles() {
-            let event = ShareEvent::AllOffsets { limit: limit.saturating_sub(all.len()) };
-            if let Ok(Share(ShareResponse::Offsets { offsets, omitted })) =
-                shard.ask(|token| ServiceEvent::Share(token, event)).await
-            {
+            let event = |token| ServiceEvent::Share(token, ShareEvent::AllOffsets { limit: usize::MAX });
+            if let Ok(Share(ShareResponse::Offsets { offsets, .. })) = shard.ask(event).await {
                 all.extend(offsets);
-                others += omitted;
             }
         }
-        (all, others)
+        all
     }
 
     pub(crate) async fn alter_share_offsets(

@@ -1,7 +1,7 @@
 //! The lag of share groups, for DescribeShareGroupOffsets and the metrics. The coordinator has the stored states, and asks
 //! the leaders for their log ends and locks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -10,55 +10,94 @@ use vltava_coordinator::group::ShareOffset;
 use vltava_peer::positions::MAX_POSITIONS;
 use vltava_protocol::share::ShareDetails;
 use vltava_types::share::{LeaderQuery, LeaderReport};
-use vltava_types::{BrokerId, Offset, TimestampMs, TopicPartition};
+use vltava_types::{BrokerId, Offset, TimestampMs, TopicId, TopicPartition};
 
 use super::peers::peer;
 use crate::Broker;
+use crate::metrics::group_series::{Liveness, poll_interval, with_partition_series};
 
-const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const QUERY_TIMEOUT: Duration = vltava_peer::client::FIRST_CALL_TIMEOUT;
-
-/// The most share partitions in the metrics. Further ones only count towards [`Progress::unknown`].
-const MAX_PARTITIONS: usize = 5_000;
 
 /// The share partitions of the groups whose coordinator is here.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Progress {
-    /// By group id and partition: the start offset, and the counts.
+    /// By group id and partition: the start offset, and the counts. A limited number, of groups with members first, and
+    /// all that have pending dead letters.
     pub partitions: BTreeMap<(String, TopicPartition), (Offset, ShareDetails)>,
     /// The share partitions above the limit, or whose leader did not respond. The latter keep their last counts.
     pub unknown: usize,
+    /// For every group and topic: the timestamp of the oldest unfinished record, if there is one.
+    pub oldest_by_topic: BTreeMap<(String, TopicId), Option<TimestampMs>>,
 }
+
+/// One share partition in the latest poll.
+struct Polled {
+    start_offset: Offset,
+    details: ShareDetails,
+    /// The leader did not respond, so the values are those of an earlier poll.
+    is_stale: bool,
+}
+
+type Partitions = BTreeMap<(String, TopicPartition), Polled>;
 
 /// Runs until the broker is dropped.
 pub(crate) async fn refresh_periodically(broker: Weak<Broker>) {
+    let (mut all, mut unknown) = (Partitions::new(), 0);
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::time::sleep(poll_interval(all.len() + unknown)).await;
         let Some(broker) = broker.upgrade() else { return };
-        let progress = poll(&broker, &broker.shares.progress()).await;
-        *broker.shares.progress.lock() = Arc::new(progress);
+        (all, unknown) = poll(&broker, all).await;
+        let mut live = BTreeSet::new();
+        if !all.is_empty() {
+            let listed = broker.groups.list_groups(vec!["Stable".to_owned()], vec!["share".to_owned()]).await;
+            live.extend(listed.into_iter().flatten().map(|group| group.group_id.as_str().to_owned()));
+        }
+        *broker.shares.progress.lock() = Arc::new(Progress::new(&all, unknown, &live));
     }
 }
 
-async fn poll(broker: &Arc<Broker>, previous: &Progress) -> Progress {
-    let (offsets, unknown) = broker.groups.all_share_offsets(MAX_PARTITIONS).await;
+/// Also returns the number of share partitions whose leader has never responded.
+async fn poll(broker: &Arc<Broker>, mut previous: Partitions) -> (Partitions, usize) {
+    let offsets = broker.groups.all_share_offsets().await;
     // A log is not read again for a start offset that has not moved.
     let known_timestamp = |offset: &ShareOffset| {
-        let (start_offset, details) = previous.partitions.get(&(offset.group_id.clone(), offset.partition))?;
-        details.oldest_timestamp.filter(|_| offset.summary.is_some_and(|now| now.start_offset == *start_offset))
+        let known = previous.get(&(offset.group_id.clone(), offset.partition))?;
+        let is_unmoved = offset.summary.is_some_and(|now| now.start_offset == known.start_offset);
+        known.details.oldest_timestamp.filter(|_| is_unmoved)
     };
     let all = details(broker, &offsets, known_timestamp).await;
-    let mut progress = Progress { partitions: BTreeMap::new(), unknown };
+    let (mut partitions, mut unknown) = (Partitions::new(), 0);
     for (offset, details) in offsets.into_iter().zip(all) {
         let (key, Some(summary)) = ((offset.group_id, offset.partition), offset.summary) else { continue };
-        progress.unknown += usize::from(details.is_none());
-        let current = details.map(|details| (summary.start_offset, details));
-        if let Some(entry) = current.or_else(|| previous.partitions.get(&key).cloned()) {
-            progress.partitions.insert(key, entry);
+        let current = details.map(|details| Polled { start_offset: summary.start_offset, details, is_stale: false });
+        match current.or_else(|| previous.remove(&key).map(|known| Polled { is_stale: true, ..known })) {
+            Some(polled) => _ = partitions.insert(key, polled),
+            None => unknown += 1,
         }
     }
-    progress
+    (partitions, unknown)
+}
+
+impl Progress {
+    fn new(all: &Partitions, unknown: usize, live: &BTreeSet<String>) -> Self {
+        let mut sizes = BTreeMap::<&str, usize>::new();
+        all.keys().for_each(|(group_id, _)| *sizes.entry(group_id).or_default() += 1);
+        let liveness =
+            |group_id| if live.contains::<str>(group_id) { Liveness::HasMembers } else { Liveness::Abandoned };
+        let chosen = with_partition_series(sizes.into_iter().map(|(id, size)| (liveness(id), id, size)));
+        let mut progress = Self { unknown, ..Self::default() };
+        for ((group_id, id), Polled { start_offset, details, is_stale }) in all {
+            let oldest = progress.oldest_by_topic.entry((group_id.clone(), id.topic_id)).or_default();
+            *oldest = oldest.iter().copied().chain(details.oldest_timestamp).min();
+            let has_series = chosen.contains(group_id.as_str()) || details.pending_dead_letters > 0;
+            if has_series {
+                progress.partitions.insert((group_id.clone(), *id), (*start_offset, details.clone()));
+            }
+            progress.unknown += usize::from(*is_stale || !has_series);
+        }
+        progress
+    }
 }
 
 /// For each offset: its counts, or `None` if it has no state or its leader does not respond.
@@ -108,4 +147,30 @@ async fn ask(broker: &Arc<Broker>, leader: BrokerId, queries: Vec<(usize, Leader
         reports.extend(indexes.into_iter().zip(results).filter_map(|(index, result)| Some((index, result.ok()?))));
     }
     reports
+}
+
+#[cfg(test)]
+mod tests {
+    use vltava_types::PartitionIndex;
+
+    use super::*;
+
+    #[test]
+    fn a_group_above_the_limit_keeps_its_oldest_record_and_its_dead_letters() {
+        let topic_id = TopicId::from_random([1; 16]);
+        let key = |group_id: &str, index| {
+            (group_id.to_owned(), TopicPartition { topic_id, partition: PartitionIndex(index) })
+        };
+        let polled = || Polled { start_offset: Offset(0), details: ShareDetails::default(), is_stale: false };
+        let keys = (0..5_000).map(|index| key("abandoned", index)).chain([key("live", 0)]);
+        let mut all: Partitions = keys.map(|key| (key, polled())).collect();
+        for (index, written, dead_letters) in [(7, 900, 1), (8, 400, 0)] {
+            let details = &mut all.get_mut(&key("abandoned", index)).expect("a partition").details;
+            (details.oldest_timestamp, details.pending_dead_letters) = (Some(TimestampMs(written)), dead_letters);
+        }
+        let progress = Progress::new(&all, 0, &BTreeSet::from(["live".to_owned()]));
+        assert_eq!(Vec::from_iter(progress.partitions.into_keys()), [key("abandoned", 7), key("live", 0)]);
+        assert_eq!(Vec::from_iter(progress.oldest_by_topic.into_values()), [Some(TimestampMs(400)), None]);
+        assert_eq!(progress.unknown, 4_999);
+    }
 }

@@ -16,7 +16,7 @@ use vltava_types::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, TimestampMs, 
 
 use super::classic::GroupState;
 use super::rebalance::answer;
-use super::{CommittedOffset, CommittedOffsets, Decision, GroupCompletion, GroupCoordinator, GroupResponse};
+use super::{CommittedOffsets, Decision, GroupCompletion, GroupCoordinator, GroupResponse};
 use crate::core::{LogRecord, Now, Token};
 use crate::records::{GroupRecord, MAX_STRING_LENGTH, OffsetCommitValue};
 
@@ -224,15 +224,7 @@ impl GroupCoordinator {
             if committed.offsets.len() + count > limit {
                 break;
             }
-            committed.offsets.extend(topics.iter().flat_map(|(topic, partitions)| {
-                partitions.iter().map(move |(partition, value)| CommittedOffset {
-                    group_id: group_id.clone(),
-                    topic: topic.clone(),
-                    topic_id: value.topic_id,
-                    partition: *partition,
-                    offset: value.offset,
-                })
-            }));
+            committed.offsets.extend(self.offsets_of(group_id));
         }
         committed.untold = self.offset_index.total() - committed.offsets.len();
         answer(token, GroupResponse::CommittedOffsets(committed))

@@ -16,8 +16,8 @@ use vltava_types::{ErrorCode, ProducerId, TimestampMs, Uuid};
 use super::consumer::ConsumerGroups;
 use super::offsets::PendingPolicy;
 use super::{
-    Caller, ClusterSource, ConsumerGroupConfig, GroupCompletion, GroupConfig, GroupCoordinator, GroupEvent,
-    GroupResponse, ShareEvent, ShareResponse, StreamsHeartbeat, TopicFilter,
+    Caller, ClusterSource, ConsumerGroupConfig, Consumption, GroupCompletion, GroupConfig, GroupCoordinator,
+    GroupEvent, GroupResponse, ShareEvent, ShareResponse, StreamsHeartbeat, TopicFilter,
 };
 use crate::core::{Coordinator, Decision, LogRecord, Now, Reply, Token, client_error_of_failed_append};
 use crate::records::RecordError;
@@ -85,6 +85,10 @@ pub enum ServiceEvent {
     CountStreamsGroups {
         token: Token,
     },
+    /// Lists what each group consumes.
+    Consumption {
+        token: Token,
+    },
 }
 
 /// The response to a [`ServiceEvent`].
@@ -99,6 +103,7 @@ pub enum ServiceResponse {
     StreamsGroupDescribe(Vec<streams_group_describe_response::DescribedGroup>),
     /// By state.
     CountStreamsGroups(BTreeMap<&'static str, usize>),
+    Consumption(Vec<Consumption>),
 }
 
 /// The action to take once a decision's records are durable.
@@ -170,6 +175,7 @@ impl Coordinator for GroupService {
             ServiceEvent::CountStreamsGroups { token } => {
                 reply(token, ServiceResponse::CountStreamsGroups(self.0.count_streams_groups()))
             }
+            ServiceEvent::Consumption { token } => reply(token, ServiceResponse::Consumption(self.0.consumption())),
         }
     }
 

@@ -39,7 +39,9 @@ impl ReplicaManager {
                 };
                 let found =
                     found.inspect_err(|error| self.transfer_failures().record(Transfer::Positions, leader, error));
-                let found = asked.iter().zip(found.unwrap_or_default());
+                // A silent leader costs one timeout, however many positions it has.
+                let Ok(found) = found else { break };
+                let found = asked.iter().zip(found);
                 results.extend(found.filter_map(|(index, info)| Some((*index, info.ok()?))));
             }
         }

@@ -22,7 +22,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 use vltava_broker::Broker;
-use vltava_broker::group_lag::PartitionLag;
+use vltava_broker::group_lag::{PartitionLag, TopicLag};
 use vltava_broker::replica_manager::LogDirStatus;
 use vltava_host::{clock, fs, output};
 use vltava_storage::LogDir;
@@ -306,7 +306,8 @@ fn group_lags(out: &mut Out<'_, '_>, broker: &Broker) -> fmt::Result {
         topic: lag.committed.topic.clone(),
         partition: lag.committed.partition.value(),
     };
-    out.family("vltava_group_committed_offset", "A group's committed offset", &lags.partitions, |lag| {
+    let committed: Vec<_> = lags.partitions.iter().filter(|lag| lag.has_commit()).collect();
+    out.family("vltava_group_committed_offset", "A group's committed offset", &committed, |lag| {
         (of(lag), lag.committed.offset.value())
     })?;
     out.family("vltava_group_lag_records", "Records that a group has yet to consume", &lags.partitions, |lag| {
@@ -321,9 +322,17 @@ fn group_lags(out: &mut Out<'_, '_>, broker: &Broker) -> fmt::Result {
     )?;
     out.gauge(
         "vltava_group_lag_unknown_partitions",
-        "Committed offsets of groups coordinated here whose lag is not known",
+        "Partitions of groups coordinated here that have no series of their own",
         lags.unknown as u64,
-    )
+    )?;
+
+    let topics = broker.group_lags.topics();
+    let of = |lag: &TopicLag| GroupTopicLabels { group: lag.group_id().to_owned(), topic: lag.topic().to_owned() };
+    let help = "Records of a topic that a group has yet to consume";
+    out.family("vltava_group_topic_lag_records", help, &topics, |lag| (of(lag), lag.records()))?;
+    let seconds: Vec<_> = topics.iter().filter_map(|lag| Some((of(lag), lag.seconds(now)?))).collect();
+    let help = "How long the oldest record of a topic that a group has yet to consume has been waiting";
+    out.family("vltava_group_topic_lag_seconds", help, &seconds, Clone::clone)
 }
 
 /// Read from the partitions led here, so that a transaction shows even if no coordinator knows it.
@@ -439,6 +448,12 @@ struct FollowerLabels {
     topic: String,
     partition: i32,
     follower: i32,
+}
+
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+struct GroupTopicLabels {
+    group: String,
+    topic: String,
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]

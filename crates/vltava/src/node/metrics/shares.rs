@@ -6,9 +6,10 @@ use vltava_broker::Broker;
 use vltava_client::admin::ShareProblem;
 use vltava_host::clock;
 use vltava_protocol::share::ShareDetails;
+use vltava_types::TimestampMs;
 
-use super::GroupLabels;
 use super::out::Out;
+use super::{GroupLabels, GroupTopicLabels};
 
 /// A name after `vltava_share_`, its help, and its value.
 type Metric = (&'static str, &'static str, fn(&ShareDetails) -> i64);
@@ -42,11 +43,19 @@ pub(super) fn encode(out: &mut Out<'_, '_>, broker: &Broker) -> fmt::Result {
         let values = partitions.iter().map(|(labels, details)| (labels.clone(), read(details).unsigned_abs()));
         out.counters(&format!("vltava_share_{name}"), help, values)?;
     }
+    let age_seconds = |written: Option<TimestampMs>| {
+        written.map_or(0, |written| now.value().saturating_sub(written.value()).max(0)) as f64 / 1000.0
+    };
     let help = "The age of the oldest record that a share group has not finished";
     out.family("vltava_share_oldest_record_seconds", help, &partitions, |(labels, details)| {
-        let age_ms = details.oldest_timestamp.map_or(0, |written| now.value().saturating_sub(written.value()).max(0));
-        (labels.clone(), age_ms as f64 / 1000.0)
+        (labels.clone(), age_seconds(details.oldest_timestamp))
     })?;
+    let topics = progress.oldest_by_topic.iter().filter_map(|((group_id, topic_id), written)| {
+        let topic = image.topic_name(*topic_id)?.to_owned();
+        Some((GroupTopicLabels { group: group_id.clone(), topic }, age_seconds(*written)))
+    });
+    let help = "The age of the oldest record of a topic that a share group has not finished";
+    out.family("vltava_share_topic_oldest_record_seconds", help, &topics.collect::<Vec<_>>(), Clone::clone)?;
     let help = "1 if dead letters cannot be written";
     out.family("vltava_share_dead_letters_blocked", help, &partitions, |(labels, details)| {
         (labels.clone(), i64::from(matches!(ShareProblem::of(details), Some(ShareProblem::DeadLettersBlocked(_)))))
