@@ -5,28 +5,23 @@
 //! this module polls the leaders. It sends one request at a time, and does not read a log again for an offset that has not
 //! moved. `metrics::group_series` bounds the rate of the polls and the number of series.
 //!
-//! A subscribed partition without a committed offset is measured from its high watermark when it was first seen. The
-//! consumer's `auto.offset.reset` is unknown here, and with `latest` it rightly never reads the older records.
+//! A partition without a committed offset has no lag, because many healthy consumers never commit.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use vltava_coordinator::group::{CommittedOffset, Consumption};
-use vltava_host::clock;
+use vltava_host::{clock, task};
 use vltava_metadata::ClusterImage;
 use vltava_peer::positions::{LagInfo, Position};
-use vltava_types::{Offset, PartitionIndex, TimestampMs, TopicPartition};
+use vltava_types::{Offset, TimestampMs, TopicPartition};
 
 use crate::Broker;
 use crate::metrics::group_series::{Liveness, poll_interval, with_partition_series};
 
 /// A group without members counts as live for this long after a commit.
 const RECENT_COMMIT_MS: i64 = 60 * 60 * 1000;
-
-/// The assumed offset of a partition without a commit follows the high watermark for this many polls. By the last of them,
-/// a new consumer has chosen its position.
-const SETTLING_POLLS: u8 = 2;
 
 /// The result of the latest poll.
 #[derive(Debug, Default)]
@@ -41,16 +36,14 @@ pub struct GroupLags {
 pub struct Lags {
     /// A limited number, of live groups first. [`GroupLags::topics`] covers all groups.
     pub partitions: Vec<PartitionLag>,
-    /// The number of partitions that are left out, because there are too many or the leader did not respond.
+    /// The number of committed offsets that are left out, because there are too many or the leader did not respond.
     pub unknown: usize,
 }
 
 /// How far a group is behind in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionLag {
-    /// The offset is an assumed one unless [`Self::has_commit`].
     pub committed: CommittedOffset,
-    origin: Origin,
     info: LagInfo,
 }
 
@@ -62,29 +55,7 @@ pub struct TopicLag {
     oldest: PartitionLag,
 }
 
-/// Where a partition's offset comes from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Origin {
-    Commit,
-    /// The high watermark at the last of `polls` polls.
-    Assumed {
-        polls: u8,
-    },
-}
-
-impl Origin {
-    const fn is_settling(self) -> bool {
-        matches!(self, Self::Assumed { polls } if polls < SETTLING_POLLS)
-    }
-}
-
 impl PartitionLag {
-    /// Whether the group has committed an offset in this partition.
-    #[must_use]
-    pub fn has_commit(&self) -> bool {
-        self.origin == Origin::Commit
-    }
-
     /// The distance from the committed offset to the high watermark. As in Kafka, it includes compacted offsets.
     #[must_use]
     pub fn records(&self) -> i64 {
@@ -161,18 +132,28 @@ pub(crate) async fn refresh_periodically(broker: Weak<Broker>) {
         let Some(broker) = broker.upgrade() else { return };
         let streams_groups = broker.groups.count_streams_groups().await;
         *broker.group_lags.streams_groups.lock() = streams_groups;
-
-        let (groups, now) = (broker.groups.consumption().await, clock::now());
-        let liveness = groups.iter().map(|group| (group.group_id.clone(), liveness(group, now))).collect();
-        let image = broker.image();
-        let plan = Plan::new(groups, &image, &all);
-        let positions: Vec<_> = plan.entries.iter().map(|entry| entry.position).collect();
-        all = plan.into_lags(&broker.replicas.ask_leaders(&image, &positions).await);
-
-        let (limited, topics) = (Arc::new(all.limited(&liveness)), all.by_topic());
-        *broker.group_lags.latest.lock() = limited;
-        *broker.group_lags.topics.lock() = topics;
+        all = poll(broker, all).await;
     }
+}
+
+/// Publishes the lags, and returns all of them. With many offsets, the computations would stall the runtime's other tasks.
+async fn poll(broker: Arc<Broker>, previous: Lags) -> Lags {
+    let (groups, image, now) = (broker.groups.consumption().await, broker.image(), clock::now());
+    let (plan, liveness, image) = task::blocking(move || {
+        let liveness = groups.iter().map(|group| (group.group_id.clone(), liveness(group, now))).collect();
+        (Plan::new(groups, &image, &previous), liveness, image)
+    })
+    .await;
+    let positions: Vec<_> = plan.entries.iter().map(|entry| entry.position).collect();
+    let responses = broker.replicas.ask_leaders(&image, &positions).await;
+    let (limited, topics, all) = task::blocking(move || {
+        let all = plan.into_lags(&responses);
+        (Arc::new(all.limited(&liveness)), all.by_topic(), all)
+    })
+    .await;
+    *broker.group_lags.latest.lock() = limited;
+    *broker.group_lags.topics.lock() = topics;
+    all
 }
 
 fn liveness(group: &Consumption, now: TimestampMs) -> Liveness {
@@ -202,7 +183,8 @@ impl Lags {
     }
 }
 
-/// The partitions of one poll, with the results of the previous poll. Those of one group and topic are adjacent.
+/// The committed offsets of one poll, with the results of the previous poll. Those of one group and topic are
+/// adjacent.
 #[derive(Debug, PartialEq, Eq)]
 struct Plan {
     entries: Vec<Entry>,
@@ -211,93 +193,49 @@ struct Plan {
 #[derive(Debug, PartialEq, Eq)]
 struct Entry {
     committed: CommittedOffset,
-    origin: Origin,
     position: Position,
-    /// The leader's previous response, if the offset has not moved since.
+    /// The leader's previous response, if the committed offset has not moved since.
     known: Option<LagInfo>,
 }
 
 impl Plan {
     fn new(groups: Vec<Consumption>, image: &ClusterImage, previous: &Lags) -> Self {
-        let mut by_group = BTreeMap::<&str, Vec<&PartitionLag>>::new();
-        previous.partitions.iter().for_each(|lag| by_group.entry(&lag.committed.group_id).or_default().push(lag));
-        let mut entries = Vec::new();
-        for group in groups {
-            let previous = by_group.remove(group.group_id.as_str()).unwrap_or_default().into_iter();
-            let previous: BTreeMap<_, _> =
-                previous.map(|lag| ((lag.committed.topic.as_str(), lag.committed.partition), lag)).collect();
-            for (committed, origin) in partitions_of(group, image) {
-                let previous = previous.get(&(committed.topic.as_str(), committed.partition)).copied();
-                entries.push(Entry::new(committed, origin, previous));
+        let known: BTreeMap<&CommittedOffset, LagInfo> =
+            previous.partitions.iter().map(|lag| (&lag.committed, lag.info)).collect();
+        let entries = groups.into_iter().flat_map(|group| group.offsets).filter_map(|committed| {
+            let topic = image.topic_by_name(&committed.topic)?;
+            // An offset of a deleted topic says nothing about a new one of the same name.
+            if !committed.topic_id.is_zero() && committed.topic_id != topic.topic_id {
+                return None;
             }
-        }
-        Self { entries }
+            topic.partition(committed.partition)?;
+            let known = known.get(&committed).copied();
+            let position = Position {
+                partition: TopicPartition { topic_id: topic.topic_id, partition: committed.partition },
+                offset: committed.offset.max(Offset(0)),
+                with_timestamp: known.is_none_or(|known| known.timestamp.is_none()),
+            };
+            Some(Entry { committed, position, known })
+        });
+        Self { entries: entries.collect() }
     }
 
     /// An entry without a response keeps its previous result, so its lag in seconds keeps growing while there is no
     /// leader.
     fn into_lags(self, responses: &BTreeMap<usize, LagInfo>) -> Lags {
         let mut lags = Lags { partitions: Vec::with_capacity(self.entries.len()), unknown: 0 };
-        for (index, Entry { mut committed, mut origin, known, .. }) in self.entries.into_iter().enumerate() {
+        for (index, Entry { committed, known, .. }) in self.entries.into_iter().enumerate() {
             let known_timestamp = known.and_then(|known| known.timestamp);
             let response = responses
                 .get(&index)
                 .map(|response| LagInfo { timestamp: response.timestamp.or(known_timestamp), ..*response });
-            if let (Some(info), Origin::Assumed { polls }) = (response, origin)
-                && origin.is_settling()
-            {
-                (committed.offset, origin) = (info.high_watermark, Origin::Assumed { polls: polls + 1 });
-            }
             match response.or(known) {
-                Some(info) => lags.partitions.push(PartitionLag { committed, origin, info }),
+                Some(info) => lags.partitions.push(PartitionLag { committed, info }),
                 None => lags.unknown += 1,
             }
         }
         lags
     }
-}
-
-impl Entry {
-    fn new(mut committed: CommittedOffset, mut origin: Origin, previous: Option<&PartitionLag>) -> Self {
-        let previous = previous.filter(|lag| lag.committed.topic_id == committed.topic_id);
-        if let Some(assumed) = previous.filter(|lag| !lag.has_commit() && origin != Origin::Commit) {
-            (committed.offset, origin) = (assumed.committed.offset, assumed.origin);
-        }
-        let known = previous.filter(|lag| lag.committed.offset == committed.offset).map(|lag| lag.info);
-        let position = Position {
-            partition: TopicPartition { topic_id: committed.topic_id, partition: committed.partition },
-            // For an offset beyond the log, a leader returns its high watermark and reads nothing.
-            offset: if origin.is_settling() { Offset(i64::MAX) } else { committed.offset.max(Offset(0)) },
-            with_timestamp: known.is_none_or(|known| known.timestamp.is_none()),
-        };
-        Self { committed, origin, position, known }
-    }
-}
-
-/// The existing partitions in which a group has an offset or to which it subscribes, in order and with their topic ids.
-fn partitions_of(group: Consumption, image: &ClusterImage) -> Vec<(CommittedOffset, Origin)> {
-    let committed = group.offsets.into_iter().filter_map(|committed| {
-        let topic = image.topic_by_name(&committed.topic)?;
-        // An offset of a deleted topic says nothing about a new one of the same name.
-        if !committed.topic_id.is_zero() && committed.topic_id != topic.topic_id {
-            return None;
-        }
-        topic.partition(committed.partition)?;
-        Some((CommittedOffset { topic_id: topic.topic_id, ..committed }, Origin::Commit))
-    });
-    let mut partitions: Vec<_> = committed.collect();
-    let with_commit: BTreeSet<_> = partitions.iter().map(|(it, _)| (it.topic_id, it.partition)).collect();
-    for name in group.subscribed {
-        let Some(topic) = image.topic_by_name(&name) else { continue };
-        let indexes = (0..).map(PartitionIndex).take_while(|index| topic.partition(*index).is_some());
-        partitions.extend(indexes.filter(|index| !with_commit.contains(&(topic.topic_id, *index))).map(|partition| {
-            let (group_id, topic_id) = (group.group_id.clone(), topic.topic_id);
-            let assumed = CommittedOffset { group_id, topic: name.clone(), topic_id, partition, offset: Offset(-1) };
-            (assumed, Origin::Assumed { polls: 0 })
-        }));
-    }
-    partitions.sort_by(|(a, _), (b, _)| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
-    partitions
 }
 
 #[cfg(test)]
@@ -309,7 +247,7 @@ mod tests {
     use vltava_peer::positions::LagInfo;
     use vltava_types::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionIndex, TimestampMs, TopicId};
 
-    use super::{Lags, Liveness, Origin, PartitionLag, Plan, liveness};
+    use super::{Lags, Liveness, PartitionLag, Plan, liveness};
 
     const TOPIC: TopicId = TopicId(vltava_types::Uuid([1; 16]));
 
@@ -352,7 +290,7 @@ mod tests {
     }
 
     fn lag(offset: i64, info: LagInfo) -> PartitionLag {
-        PartitionLag { committed: committed(TOPIC, 0, offset), origin: Origin::Commit, info }
+        PartitionLag { committed: committed(TOPIC, 0, offset), info }
     }
 
     fn group(offsets: Vec<CommittedOffset>) -> Consumption {
@@ -420,22 +358,6 @@ mod tests {
         let plan = Plan::new(vec![group(offsets)], &image(), &Lags::default());
         let lags = plan.into_lags(&BTreeMap::from([(0, info(9, None))]));
         assert_eq!((lags.partitions.len(), lags.unknown), (1, 1));
-    }
-
-    #[test]
-    fn a_partition_without_a_commit_counts_only_the_records_since_its_consumer_started() {
-        let (mut subscriber, mut lags) = (group(vec![]), Lags::default());
-        subscriber.subscribed = ["t", "missing"].map(str::to_owned).into();
-        let mut poll = |group: &Consumption, high_watermark| {
-            let plan = Plan::new(vec![group.clone()], &image(), &lags);
-            lags = plan.into_lags(&BTreeMap::from([(0, info(high_watermark, None))]));
-            assert_eq!((lags.partitions.len(), lags.unknown), (1, 1));
-            (lags.partitions[0].has_commit(), lags.partitions[0].records())
-        };
-        let seen = [100, 110, 110, 115, 130].map(|high_watermark| poll(&subscriber, high_watermark));
-        assert_eq!(seen, [0, 0, 0, 5, 20].map(|records| (false, records)));
-        subscriber.offsets.push(committed(TOPIC, 0, 1));
-        assert_eq!(poll(&subscriber, 130), (true, 129));
     }
 
     #[test]

@@ -1,7 +1,5 @@
 //! What consumer groups and streams groups have in common: member epochs decide who may commit and fetch offsets.
 
-use std::collections::BTreeSet;
-
 use vltava_protocol::messages::OffsetCommitRequest;
 use vltava_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
 use vltava_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
@@ -27,8 +25,6 @@ pub(super) trait EpochGroup {
     fn empty_since(&self) -> Option<TimestampMs>;
 
     fn is_subscribed_to(&self, topic: &str) -> bool;
-
-    fn subscribed_topics(&self) -> BTreeSet<String>;
 
     fn committer(&self, member_id: &str) -> Option<Committer>;
 

@@ -306,8 +306,7 @@ fn group_lags(out: &mut Out<'_, '_>, broker: &Broker) -> fmt::Result {
         topic: lag.committed.topic.clone(),
         partition: lag.committed.partition.value(),
     };
-    let committed: Vec<_> = lags.partitions.iter().filter(|lag| lag.has_commit()).collect();
-    out.family("vltava_group_committed_offset", "A group's committed offset", &committed, |lag| {
+    out.family("vltava_group_committed_offset", "A group's committed offset", &lags.partitions, |lag| {
         (of(lag), lag.committed.offset.value())
     })?;
     out.family("vltava_group_lag_records", "Records that a group has yet to consume", &lags.partitions, |lag| {
@@ -322,7 +321,7 @@ fn group_lags(out: &mut Out<'_, '_>, broker: &Broker) -> fmt::Result {
     )?;
     out.gauge(
         "vltava_group_lag_unknown_partitions",
-        "Partitions of groups coordinated here that have no series of their own",
+        "Committed offsets of groups coordinated here that have no series of their own",
         lags.unknown as u64,
     )?;
 

@@ -1,6 +1,6 @@
 //! The replicated state of one consumer group, and the values derived from it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use vltava_protocol::messages::WireId as _;
@@ -103,11 +103,6 @@ impl EpochGroup for ConsumerGroup {
     fn is_subscribed_to(&self, topic: &str) -> bool {
         self.members.named_topics().contains(topic)
             || self.members.patterns().filter_map(|used| self.patterns.get(used)).any(|it| it.topics.contains(topic))
-    }
-
-    fn subscribed_topics(&self) -> BTreeSet<String> {
-        let matched = self.members.patterns().filter_map(|used| self.patterns.get(used)).flat_map(|it| &it.topics);
-        self.members.named_topics().keys().chain(matched).cloned().collect()
     }
 
     fn committer(&self, member_id: &str) -> Option<Committer> {

@@ -1,6 +1,5 @@
 //! The replicated state of one streams group, and its steps that need no request.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use vltava_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
@@ -128,11 +127,6 @@ impl EpochGroup for StreamsGroup {
 
     fn is_subscribed_to(&self, topic: &str) -> bool {
         !self.members.is_empty() && self.topology.as_ref().is_some_and(|topology| topology.readers.contains_key(topic))
-    }
-
-    fn subscribed_topics(&self) -> BTreeSet<String> {
-        let topology = self.topology.iter().filter(|_| !self.members.is_empty());
-        topology.flat_map(|topology| topology.readers.keys().cloned()).collect()
     }
 
     fn committer(&self, member_id: &str) -> Option<Committer> {
