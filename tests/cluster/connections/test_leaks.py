@@ -67,8 +67,6 @@ def test_idle_connections_make_room_and_working_ones_stay(make_cluster, connect)
         assert all(map(is_served, working))
         return broker.metric("vltava_connections{") == 20 and connect(broker, "billing")
 
-    # Otherwise the quiet client would be the only idle one for a moment.
-    assert is_served(quiet)
     for _ in range(3):
         wait_for("room for a new client", admitted, timeout=60, interval=0.5)
     assert is_served(quiet) and all(map(is_served, working))

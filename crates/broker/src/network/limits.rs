@@ -1,8 +1,8 @@
 //! Limits the number of client connections, in total and per IP address.
 //!
 //! One client's leak must not lock the others out, and no working connection may be closed for it. At the total limit:
-//! 1. A new connection replaces an idle one, of the client that has the most.
-//! 2. If none is idle, it may use a reserve above the limit. Its first request shows its client id, and it is closed
+//! 1. A new connection replaces an idle one, of the client that has the most, if that is [`MANY_IDLE`] or more.
+//! 2. Otherwise it may use a reserve above the limit. Its first request shows its client id, and it is closed
 //!    then if that client holds many connections already.
 //!
 //! Many clients can share an address, so a client is an address and a [`client_name`].
@@ -22,6 +22,9 @@ use vltava_replica::memory::MemoryBudget;
 
 /// A connection is idle after this time without a request. It exceeds the default heartbeat intervals of groups.
 pub(super) const IDLE_AFTER: Duration = Duration::from_secs(10);
+
+/// A client with fewer idle connections keeps them: it may be a producer that writes rarely, and might not get in again.
+const MANY_IDLE: usize = 8;
 
 const MAX_NAME_CHARS: usize = 64;
 
@@ -206,12 +209,14 @@ impl Open {
         }
     }
 
-    /// Closes an idle connection of an address that has at least `min_open` connections. `false` if there is none.
+    /// Closes an idle connection of an address that has at least `min_open` connections. `false` if no client has many.
     fn close_idle(&mut self, min_open: usize) -> bool {
-        let candidates = self.by_ip.values_mut().filter(|address| address.idle > 0 && address.open >= min_open);
-        let Some(address) = candidates.max_by_key(|address| address.idle) else { return false };
-        let client = address.clients.values_mut().max_by_key(|client| client.idle.len());
-        client.and_then(|client| client.idle.pop_first()).expect("an idle connection is listed");
+        let addresses = self.by_ip.iter().filter(|(_, address)| address.idle >= MANY_IDLE && address.open >= min_open);
+        let clients = addresses.flat_map(|(ip, it)| it.clients.iter().map(|(name, it)| (it.idle.len(), *ip, name)));
+        let Some((MANY_IDLE.., ip, name)) = clients.max() else { return false };
+        let name = Arc::clone(name);
+        let address = self.address(ip);
+        address.client(&name).idle.pop_first();
         address.idle -= 1;
         true
     }
@@ -366,26 +371,30 @@ mod tests {
         let limits = Arc::<ConnectionLimits>::default();
         let (quiet, leaked) = (connect_many(&limits, 1, "quiet", 1), connect_many(&limits, 1, "leaky", 20));
         let _busy = connect_many(&limits, 2, "busy", 42);
-        let offers = [&quiet[0], &leaked[7], &leaked[3], &leaked[5]].map(Slot::offer);
+        let offers = Vec::from_iter(quiet.iter().chain(&leaked[..MANY_IDLE]).map(Slot::offer));
         let _below_the_limit = connect_many(&limits, 2, "busy", 1);
         let _at_the_limit = connect_many(&limits, 2, "busy", 1);
-        assert_eq!(offers.map(is_taken), [false, true, false, false]);
+        assert_eq!(connect(&limits, 2, "busy-1").err(), FULL, "no client has many idle connections now");
+        let taken = offers.into_iter().map(is_taken).enumerate().filter(|(_, is_taken)| *is_taken);
+        assert_eq!(Vec::from_iter(taken), [(1, true)]);
     }
 
     #[test]
     fn a_leak_replaces_no_connection_of_a_small_address() {
-        let limits = Arc::<ConnectionLimits>::default();
-        let (quiet, _leaked) = (connect_many(&limits, 1, "quiet", 4), connect_many(&limits, 2, "leaky", 60));
-        let offer = quiet[0].offer();
-        assert_eq!(connect(&limits, 2, "leaky-60").err(), FULL);
-        assert!(!is_taken(offer));
+        let (limits, bounds) = (Arc::<ConnectionLimits>::default(), Bounds { max: 128, reserve: 0, ..BOUNDS });
+        let admit = |host: u8| limits.admit(IpAddr::from([10, 0, 0, host]), bounds);
+        let slots = Vec::from_iter((0..128).map(|number| admit(u8::from(number < 15)).expect("a free slot")));
+        let offers = Vec::from_iter(slots[..15].iter().map(Slot::offer));
+        assert_eq!(admit(0).err(), Some(TooMany::All(128)));
+        assert!(!offers.into_iter().any(is_taken));
     }
 
     #[test]
     fn a_connection_that_is_used_again_keeps_its_slot() {
         let limits = Arc::<ConnectionLimits>::default();
         let slots = connect_many(&limits, 1, "app", 64);
-        assert_eq!(slots[0].offer().until(ready(())).now_or_never(), Some(Some(())));
+        let mut offers = Vec::from_iter(slots[..MANY_IDLE].iter().map(Slot::offer));
+        assert_eq!(offers.remove(0).until(ready(())).now_or_never(), Some(Some(())));
         assert_eq!(connect(&limits, 1, "app-64").err(), FULL);
     }
 
