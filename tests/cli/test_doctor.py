@@ -192,6 +192,11 @@ def test_certificates_and_permissions(tmp_path):
         assert find(bob, "not checked for secret")["fix"].endswith("Describe on all topics.")
         admin.run("acls allow bob read,describe-configs --topic *")
         wait_healthy(bob)
+        admin.run("groups reset billing --topic secret --to earliest --execute")
+        assert [(row["severity"], row["check"]) for row in findings(bob)] == [("note", "groups")]
+        assert "All checks ran" not in bob.run("doctor", code=None).stdout
+        admin.run("acls allow bob describe --group *")
+        wait_healthy(bob)
 
         # To a user who may not describe its id, a transaction looks like a hanging one.
         open_transaction(cluster, "secret", **cluster.access("admin").librdkafka())

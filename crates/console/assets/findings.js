@@ -72,9 +72,10 @@ function content({ verdict, error }) {
   if (error) return notice(`nothing could be checked: ${error.message}`, "bad");
   if (!verdict) return h("p.empty", "Examining the cluster…");
   const omitted = verdict.total - verdict.findings.length;
+  const hasGap = verdict.findings.some(({ problem }) => problem.startsWith("not checked"));
   return [
     h("p.muted", "The checks of ", h("code", "vltava doctor"), `, run with your rights ${verdict.age_seconds} s ago.`),
-    !verdict.severity && notice("No problem found. All checks ran.", "good"),
+    !verdict.severity && notice(hasGap ? "No problem found." : "No problem found. All checks ran.", "good"),
     verdict.findings.map(entry),
     omitted > 0 && h("p.muted", h("code", "vltava doctor"), ` lists ${plural(omitted, "more finding")}.`),
   ];

@@ -141,7 +141,10 @@ fn gaps(facts: &Facts) -> Vec<Finding> {
             Cause::Outage(outage) => (*outage, "Fix the problems above, and run the doctor again.".to_owned()),
             Cause::Failed(error) => (error.as_str(), "Run the doctor again.".to_owned()),
         };
-        Finding::new(Severity::Unknown, check, format!("not checked{scope}: {why}"), fix)
+        // Monitoring users that were set up before the check of groups must keep their exit code.
+        let is_optional = check == Check::Groups && matches!(cause, Cause::Denied(_));
+        let severity = if is_optional { Severity::Note } else { Severity::Unknown };
+        Finding::new(severity, check, format!("not checked{scope}: {why}"), fix)
     });
     findings.collect()
 }

@@ -22,7 +22,7 @@ impl Verdict {
         }
     }
 
-    /// `None` only if every check ran and found nothing but notes.
+    /// `None` only if there is nothing but notes. A check that could not run is more, unless groups were denied.
     pub fn severity(&self) -> Option<Severity> {
         self.findings.first().map(|worst| worst.severity).filter(|worst| *worst != Severity::Note)
     }

@@ -104,7 +104,7 @@ fn text(verdict: &Verdict, connection: &[String], colours: bool) -> String {
         }
     }
     if verdict.severity().is_none() {
-        text += "No problem found. All checks ran.\n";
+        text += if verdict.has_denials { "No problem found.\n" } else { "No problem found. All checks ran.\n" };
     }
     text
 }
