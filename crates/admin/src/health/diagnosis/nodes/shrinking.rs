@@ -25,6 +25,12 @@ pub fn best(directory: &Directory, min_bytes: i64, is_full: bool, facts: &Facts)
     // A mirrored topic has no retention of its own.
     let is_mirrored = |topic: &str| facts.mirrors.iter().any(|mirror| mirror.topics.contains_key(topic));
     let large = directory.topic_bytes.iter().filter(|(_, bytes)| **bytes >= min_bytes);
+    // Earlier advice has yet to take effect. More would delete a second topic, or name the zero as the value to restore.
+    let is_being_emptied =
+        |config: &TopicConfig| config.overrides.get(RETENTION_BYTES).is_some_and(|bytes| bytes == "0");
+    if large.clone().filter_map(|(topic, _)| facts.topics.get(topic)).any(is_being_emptied) {
+        return None;
+    }
     let options = large.filter_map(|(topic, bytes)| {
         let config = facts.topics.get(topic).filter(|config| config.is_tiered || !is_mirrored(topic))?;
         let shrinking = halve(topic, *directory.largest_replicas.get(topic)?, config)
@@ -57,7 +63,8 @@ fn compact(topic: &str, config: &TopicConfig) -> Option<Shrinking> {
     config.compaction_lags_ms.filter(|(min, max)| *min <= SHORT_LAG_MS && SHORT_LAG_MS < *max)?;
     let effect = format!(
         "compact {topic} now, which deletes the records that a later one with the same key has replaced, and keeps each \
-         key's current value. Once the disk has space, run `{}` with the same connection options. To compact it",
+         key's current value. It needs free space for a copy of those values, so run the doctor again after a minute. \
+         Then run `{}` with the same connection options. To compact it",
         undo(topic, MAX_LAG, config)?
     );
     Some(Shrinking { effect, operands: [topic.to_owned(), format!("{MAX_LAG}={SHORT_LAG_MS}")] })
@@ -72,8 +79,8 @@ fn empty(topic: &str, bytes: i64, config: &TopicConfig) -> Option<Shrinking> {
     }
     let effect = format!(
         "empty {topic}, which frees {} here. That DELETES ALL records in all of its partitions, on all brokers, and also \
-         NEW records until you run `{}` with the same connection options. Do that as soon as the disk has space. To \
-         empty it",
+         NEW records until you run `{}` with the same connection options. Do that as soon as the disk has space. \
+         Records that other brokers still serve afterwards are deleted when this broker becomes their leader. To empty it",
         HumanBytes(bytes.unsigned_abs()),
         undo(topic, RETENTION_BYTES, config)?
     );
@@ -139,9 +146,15 @@ mod tests {
             &[("-t", 9, 1, limited)],
             true,
             expect![
-                "empty -t, which frees 9.00 GiB here. That DELETES ALL records in all of its partitions, on all brokers, and also NEW records until you run `vltava configs set topic -- -t retention.bytes=77` with the same connection options. Do that as soon as the disk has space. To empty it: -t retention.bytes=0"
+                "empty -t, which frees 9.00 GiB here. That DELETES ALL records in all of its partitions, on all brokers, and also NEW records until you run `vltava configs set topic -- -t retention.bytes=77` with the same connection options. Do that as soon as the disk has space. Records that other brokers still serve afterwards are deleted when this broker becomes their leader. To empty it: -t retention.bytes=0"
             ],
         );
+    }
+
+    #[test]
+    fn nothing_more_is_advised_while_a_topic_is_being_emptied() {
+        let emptied = TopicConfig { overrides: [("retention.bytes".to_owned(), "0".to_owned())].into(), ..deleted() };
+        check(&[("first", 9, 1, emptied), ("second", 8, 1, deleted())], true, expect![""]);
     }
 
     #[test]
@@ -150,7 +163,7 @@ mod tests {
             &[("state", 9, 1, compacted(0, i64::MAX))],
             true,
             expect![
-                "compact state now, which deletes the records that a later one with the same key has replaced, and keeps each key's current value. Once the disk has space, run `vltava configs unset topic state max.compaction.lag.ms` with the same connection options. To compact it: state max.compaction.lag.ms=10000"
+                "compact state now, which deletes the records that a later one with the same key has replaced, and keeps each key's current value. It needs free space for a copy of those values, so run the doctor again after a minute. Then run `vltava configs unset topic state max.compaction.lag.ms` with the same connection options. To compact it: state max.compaction.lag.ms=10000"
             ],
         );
     }
