@@ -289,7 +289,7 @@ const GENERAL: &[ConfigDef] = &[
     long("log.retention.check.interval.ms", "300000", Medium)
         .at_least(1)
         .honoured()
-        .doc("How often retention runs."),
+        .doc("How often retention runs. On a disk that is short of space, it runs every second."),
     int("log.retention.hours", "168", High)
         .cluster_wide()
         .honoured()
@@ -319,7 +319,7 @@ const GENERAL: &[ConfigDef] = &[
         .at_least(0)
         .cluster_wide()
         .honoured()
-        .doc("How long the files of a deleted segment stay."),
+        .doc("How long the files of a deleted segment stay, unless the disk needs their space."),
     int("max.connection.creation.rate", "2147483647", Medium)
         .at_least(0)
         .cluster_wide()

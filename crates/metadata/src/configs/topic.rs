@@ -99,7 +99,7 @@ pub(super) const DEFINITIONS: &[(ConfigDef, CopyClass)] = &[
         .at_least(0)
         .synonyms(from![same_unit("log.segment.delete.delay.ms")])
         .honoured()
-        .doc("How long the files of a deleted segment stay.")
+        .doc("How long the files of a deleted segment stay, unless the disk needs their space.")
         .copied_as(CopyClass::Ordinary),
     long("flush.messages", "9223372036854775807", Medium)
         .at_least(1)
