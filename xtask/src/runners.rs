@@ -87,7 +87,7 @@ pub fn simulator(selection: &Selection) -> anyhow::Result<()> {
 pub fn long_elections() -> anyhow::Result<()> {
     let mut tests = cargo();
     run(tests
-        .args(["test", "--release", "--package=vltava-metadata", "outage_model::"])
+        .args(["test", "--release", "--package=vltava-metadata", "outage_model::", "--", "--include-ignored"])
         .env("VLTAVA_MODEL_FAULTS", "3"))
 }
 

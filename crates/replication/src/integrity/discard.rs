@@ -127,7 +127,8 @@ impl DiscardPolicy {
     /// For a new leader: the last position that its log shares with the history before
     /// [`DiscardPolicy::unreported_fork`]. If deletions hide that, no record is known to have survived.
     ///
-    /// An epoch without a committed record does not count. Other records may have been committed at its offsets.
+    /// After an unclean election, an epoch without a committed record does not count, because other records may have been
+    /// committed at its offsets. A candidate has removed such an epoch, and its high watermark may be seconds old.
     #[must_use]
     pub fn fork_point_to_report(
         &self,
@@ -138,7 +139,8 @@ impl DiscardPolicy {
         let fork = self.unreported_fork?;
         let epoch_below = |end: Offset| epochs.epoch_of(end.plus(-1)).or(start_epoch);
         let committed = epoch_below(offsets.high_watermark).unwrap_or(LeaderEpoch(0));
-        let is_shared = |epoch: LeaderEpoch| epoch <= committed && epoch < fork;
+        let was_candidate = self.unclean_epoch.is_some_and(|unclean| unclean < fork);
+        let is_shared = |epoch: LeaderEpoch| (was_candidate || epoch <= committed) && epoch < fork;
         let later = epochs.entries().iter().find(|entry| !is_shared(entry.epoch));
         let end = later.map_or(offsets.log_end_offset, |entry| entry.start_offset);
         let last_epoch = epoch_below(end).filter(|epoch| is_shared(*epoch));
@@ -266,16 +268,19 @@ mod tests {
     #[test]
     fn a_leader_reports_what_its_log_shares_with_the_earlier_history() {
         let entry = |(epoch, start)| EpochEntry { epoch: LeaderEpoch(epoch), start_offset: Offset(start) };
-        for (start, committed, entries, start_epoch, expected) in [
-            (10, 15, vec![(3, 10)], None, (3, 30)),
-            (10, 30, vec![(3, 10), (5, 20), (6, 25)], None, (3, 20)),
-            (10, 20, vec![(3, 10), (4, 20)], None, (3, 20)),
-            (0, 0, vec![(0, 0)], None, (0, 30)),
-            (30, 30, vec![(3, 30)], Some(3), (3, 30)),
-            (30, 30, vec![(5, 30)], Some(5), (-1, 0)),
-            (25, 30, vec![(5, 25)], None, (-1, 0)),
+        for (start, committed, entries, start_epoch, unclean_epoch, expected) in [
+            (10, 15, vec![(3, 10)], None, Some(5), (3, 30)),
+            (10, 30, vec![(3, 10), (5, 20), (6, 25)], None, Some(0), (3, 20)),
+            (10, 20, vec![(3, 10), (4, 20)], None, Some(5), (3, 20)),
+            (10, 20, vec![(3, 10), (4, 20)], None, None, (3, 20)),
+            (10, 20, vec![(3, 10), (4, 20)], None, Some(4), (4, 30)),
+            (0, 0, vec![(0, 0)], None, Some(5), (0, 30)),
+            (30, 30, vec![(3, 30)], Some(3), Some(0), (3, 30)),
+            (30, 30, vec![(5, 30)], Some(5), Some(0), (-1, 0)),
+            (25, 30, vec![(5, 25)], None, Some(0), (-1, 0)),
         ] {
-            let policy = DiscardPolicy { unreported_fork: Some(LeaderEpoch(5)), ..VERIFIED };
+            let (unreported_fork, unclean_epoch) = (Some(LeaderEpoch(5)), unclean_epoch.map(LeaderEpoch));
+            let policy = DiscardPolicy { unreported_fork, unclean_epoch, ..VERIFIED };
             let epochs = EpochCache::from_entries(entries.into_iter().map(entry));
             let offsets = LogOffsets { log_start_offset: Offset(start), high_watermark: Offset(committed), ..log().0 };
             let found = policy.fork_point_to_report(offsets, &epochs, start_epoch.map(LeaderEpoch));
