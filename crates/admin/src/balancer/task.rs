@@ -61,15 +61,13 @@ impl Task {
         }
         let preview = goal.preview(client).await?;
         let assignment = Assignment::read(client.admin()).await?;
-        let refusals = preview.obstacles.iter().filter(|it| it.is_lasting && goal.is_held_up_by(it, &assignment));
-        together(refusals.map(|obstacle| Err(anyhow!("{obstacle}"))))?;
-        let own = Vec::from_iter(preview.moves.into_iter().filter(|planned| goal.includes(planned)));
-        if let Some(warning) = own.iter().find_map(|planned| planned.obstacle.as_ref()) {
-            let affected = Vec::from_iter(own.iter().filter(|planned| planned.obstacle.is_some()).map(partition_of));
-            notices.notice(format!("warning: {}: {warning}", names(&affected)))?;
-        }
-        let mut moves =
-            Vec::from_iter(own.into_iter().map(|it| Move { partition: partition_of(&it), from: it.from, to: it.to }));
+        let is_relevant = |it: &&Obstacle| goal.is_held_up_by(it, &assignment) || goal.is_warned_by(it);
+        let (refusals, warnings): (Vec<_>, Vec<_>) =
+            preview.obstacles.iter().filter(is_relevant).partition(|it| it.is_lasting);
+        together(refusals.into_iter().map(|obstacle| Err(anyhow!("{obstacle}"))))?;
+        warnings.into_iter().try_for_each(|obstacle| notices.notice(format!("warning: {obstacle}")))?;
+        let own = preview.moves.into_iter().filter(|planned| goal.includes(planned));
+        let mut moves = Vec::from_iter(own.map(|it| Move { partition: partition_of(&it), from: it.from, to: it.to }));
         moves.sort_by(|one, other| one.partition.cmp(&other.partition));
         let (tracker, stall) = (Tracker::new(goal.clone(), &moves, &assignment), Stall::new(limits));
         Ok(Some(Self { moves, goal, at_a_time: limits.at_a_time, before, tracker, stall, is_open: false }))
@@ -203,6 +201,11 @@ impl Goal {
             Self::Drain(leaving) => planned.from.iter().any(|id| leaving.contains(id) && !planned.to.contains(id)),
             Self::Rebalance(_) => !is_urgent(&planned.reason),
         }
+    }
+
+    /// An obstacle of a drain that holds up no partition says what the drain gives up.
+    fn is_warned_by(&self, obstacle: &Obstacle) -> bool {
+        matches!(self, Self::Drain(_)) && obstacle.reason == Reason::Drain.name() && obstacle.partition_count == 0
     }
 
     /// A rebalance leaves out what cannot move.

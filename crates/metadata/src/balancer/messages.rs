@@ -141,7 +141,7 @@ pub struct MoveStatus {
     pub bytes: u64,
     pub copied_bytes: u64,
     pub remaining_ms: Option<u64>,
-    /// Why a running move cannot advance. In a preview, what the move would give up.
+    /// Why a running move cannot advance.
     pub obstacle: Option<String>,
 }
 

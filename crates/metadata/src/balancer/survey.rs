@@ -16,8 +16,6 @@ use obstacles::{Blocker, Obstacles};
 /// A preview lists at most this many moves.
 const MAX_PREVIEWED_MOVES: usize = 50_000;
 
-const GIVES_UP_LAST_COPY: &str = "the drain gives up any acknowledged records that only the drained replica has";
-
 /// A follower may find no room for its next batch with less than this available.
 const STALL_BYTES: u64 = 2 << 20;
 
@@ -174,7 +172,8 @@ impl Survey {
     /// For an operator to read: the moves that [`Survey::plan`] may spread over several plans.
     #[must_use]
     pub fn preview(&self) -> Preview {
-        let Plan { moves, obstacles, is_partial, .. } = self.make_plan(false);
+        let Plan { moves, mut obstacles, is_partial, .. } = self.make_plan(false);
+        obstacles.extend(obstacles::last_copies_given_up(self));
         let shown = moves.iter().take(MAX_PREVIEWED_MOVES).map(|planned| {
             let TopicPartition { topic_id, partition } = planned.partition;
             let topic = &self.image.topics[&topic_id];
@@ -187,7 +186,7 @@ impl Survey {
                 bytes: planned.bytes,
                 copied_bytes: 0,
                 remaining_ms: None,
-                obstacle: self.gives_up_last_copy(planned).then(|| GIVES_UP_LAST_COPY.to_owned()),
+                obstacle: None,
             }
         });
         Preview { moves: shown.collect(), obstacles, is_partial: is_partial || moves.len() > MAX_PREVIEWED_MOVES }
@@ -377,11 +376,9 @@ impl Survey {
         must_keep(&self.image, id, replica, self.report_of_leader(partition), self.is_draining(replica))
     }
 
-    fn gives_up_last_copy(&self, PlannedMove { partition: id, to, .. }: &PlannedMove) -> bool {
-        self.image.partition(id.topic_id, id.partition).is_some_and(|partition| {
-            let mut removed = partition.replicas.iter().filter(|replica| !to.contains(replica));
-            removed.any(|replica| may_hold_last_copy(&self.image, *id, *replica, self.report_of_leader(partition)))
-        })
+    fn gives_up_last_copy(&self, id: TopicPartition, partition: &PartitionImage) -> bool {
+        let mut drained = partition.replicas.iter().filter(|replica| self.is_draining(**replica));
+        drained.any(|replica| may_hold_last_copy(&self.image, id, *replica, self.report_of_leader(partition)))
     }
 
     fn report_of_leader(&self, partition: &PartitionImage) -> Option<&LoadReport> {

@@ -43,7 +43,7 @@ impl<'a> Obstacles<'a> {
         let (names, count) = self.blocked.entry((reason, blocker)).or_default();
         *count += 1;
         if names.len() < MAX_NAMED_PARTITIONS {
-            names.push(format!("{}-{}", self.survey.image.topics[&id.topic_id].name, id.partition));
+            names.push(name(self.survey, id));
         }
     }
 
@@ -141,6 +141,23 @@ impl<'a> Obstacles<'a> {
                 .to_owned(),
         }
     }
+}
+
+/// The warning of a preview. It also covers the partitions that cannot move yet, because the drain will not ask again.
+pub(super) fn last_copies_given_up(survey: &Survey) -> Option<Obstacle> {
+    let mut affected = survey.image.partitions().filter(|(id, partition)| survey.gives_up_last_copy(*id, partition));
+    let named = Vec::from_iter(affected.by_ref().take(MAX_NAMED_PARTITIONS).map(|(id, _)| name(survey, id)));
+    let others = match affected.count() {
+        0 => String::new(),
+        count => format!(" and {count} more"),
+    };
+    let warning = "the drain gives up any acknowledged records that only the drained replica has";
+    let text = format!("{}{others}: {warning}", named.join(", "));
+    (!named.is_empty()).then(|| Obstacle::general(Reason::Drain, text, false))
+}
+
+fn name(survey: &Survey, id: TopicPartition) -> String {
+    format!("{}-{}", survey.image.topics[&id.topic_id].name, id.partition)
 }
 
 fn drain_command(brokers: &BTreeSet<BrokerId>) -> String {

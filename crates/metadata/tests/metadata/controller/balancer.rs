@@ -428,9 +428,9 @@ fn the_advised_drain_gives_up_possible_last_copies() {
         replicate(&mut world, TIMEOUT_SECONDS + 10);
         assert_obstacle(&mut world, command);
         assert_eq!(counts(&world)[..3], [1, 1, 1]);
-        assert_eq!(preview_obstacles(&world, lost), [""; 0]);
-        let warnings = preview_of_drain(&world, lost).moves.into_iter().filter_map(|planned| planned.obstacle);
-        assert_eq!(warnings.filter(|warning| warning.contains("gives up any acknowledged records")).count(), 1);
+        let warning = "t-0: the drain gives up any acknowledged records that only the drained replica has";
+        assert_eq!(preview_obstacles(&world, lost), [warning]);
+        assert!(preview_obstacles(&world, &[3]).iter().any(|it| it == warning), "also while broker 2 blocks the move");
         lost.iter().for_each(|id| set(&mut world, *id, Some(BrokerState::Draining { max_moves: 1 })));
         replicate(&mut world, 10);
         assert!(lost.iter().all(|id| world.image.replica_count(BrokerId(*id)) == 0), "{:?}", counts(&world));
