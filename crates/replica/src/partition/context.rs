@@ -40,6 +40,8 @@ pub struct PartitionContext {
     pub(crate) unconfirmed_uploads: Mutex<Option<BTreeMap<TopicPartition, Vec<Range<Offset>>>>>,
     /// Notified when a log start offset has changed and must be checkpointed.
     pub log_starts_moved: Notify,
+    /// Records have been set aside since the sweeper last looked.
+    pub(crate) has_new_set_aside: AtomicBool,
     /// The partitions that need the next timer tick ([`Partition::on_tick`]), each at most once.
     pub(super) scheduled: Mutex<Vec<Weak<Partition>>>,
     /// The controller has fenced this broker: other brokers lead its partitions, or are about to.
@@ -79,6 +81,7 @@ impl PartitionContext {
             is_store_claimed: AtomicBool::new(false),
             unconfirmed_uploads: Mutex::default(),
             log_starts_moved: Notify::new(),
+            has_new_set_aside: AtomicBool::new(false),
             scheduled: Mutex::default(),
             is_fenced: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),

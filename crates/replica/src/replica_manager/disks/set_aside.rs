@@ -22,6 +22,9 @@ const LOG_TARGET: &str = "vltava_replica::replica_manager::set_aside";
 
 const MAX_INTERVAL: Duration = Duration::from_secs(10);
 
+/// How often [`SetAsideSweeper::sweep_if_due`] is called, at least.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// In an item's directory: the partition's log start offset has passed its first records by a loss, not by a deletion.
 const LOST_RECORDS_FILE: &str = "vltava-has-lost-records";
 
@@ -46,6 +49,14 @@ pub(crate) struct SetAsideSweeper {
     /// Of each item that has been read.
     extents: Mutex<BTreeMap<PathBuf, Option<Extent>>>,
     usage: Mutex<Vec<SetAsideUsage>>,
+    last_sweep: Mutex<LastSweep>,
+}
+
+#[derive(Default)]
+struct LastSweep {
+    age: Duration,
+    has_succeeded: bool,
+    was_unfenced: bool,
 }
 
 /// The intact batches of an item.
@@ -71,12 +82,31 @@ impl SetAsideSweeper {
             stores: Mutex::default(),
             extents: Mutex::default(),
             usage: Mutex::default(),
+            last_sweep: Mutex::default(),
         })
     }
 
-    /// The pause before each sweep.
+    /// The longest pause between sweeps.
     pub fn interval(&self) -> Duration {
         self.broker.config.storage.retention_check_interval.min(MAX_INTERVAL)
+    }
+
+    pub fn check_interval(&self) -> Duration {
+        self.interval().min(CHECK_INTERVAL)
+    }
+
+    /// Sweeps early once the broker serves, and for a new item, so that the doctor knows of every last copy. Returns whether
+    /// the last sweep has succeeded.
+    pub fn sweep_if_due(&self, elapsed: Duration, has_new_item: bool) -> bool {
+        let mut last = self.last_sweep.lock();
+        last.age += elapsed;
+        let image = self.applied.borrow().clone();
+        let is_unfenced = self.broker.is_registered_in(&image) && image.is_unfenced(self.broker.id());
+        if has_new_item || (is_unfenced && !last.was_unfenced) || last.age >= self.interval() {
+            let has_succeeded = self.sweep(last.age);
+            *last = LastSweep { age: Duration::ZERO, has_succeeded, was_unfenced: is_unfenced };
+        }
+        last.has_succeeded
     }
 
     /// As of the last sweep.
@@ -85,7 +115,7 @@ impl SetAsideSweeper {
     }
 
     /// Ages the items by `elapsed`, and deletes those beyond a limit. Returns whether nothing has failed.
-    pub fn sweep(&self, elapsed: Duration) -> bool {
+    fn sweep(&self, elapsed: Duration) -> bool {
         let image = self.applied.borrow().clone();
         if !self.broker.is_registered_in(&image) {
             return false;
