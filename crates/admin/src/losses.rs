@@ -114,7 +114,9 @@ async fn log_ends(mut admin: Admin, scope: Option<&[Partition]>) -> Lines {
     let lines = partitions.filter(|(_, state)| state.leader_id < 0).filter_map(|(topic, state)| {
         let partition = (topic.to_owned(), state.partition_index);
         let end_of = |id: &i32| known.get(&(*id, &partition));
-        let ends = state.replica_nodes.iter().map(|id| match end_of(id) {
+        let mut replicas = state.replica_nodes.clone();
+        replicas.sort_by_key(|id| end_of(id).is_none());
+        let ends = replicas.iter().map(|id| match end_of(id) {
             Some(end) => format!("at offset {end} on broker {id}"),
             None => format!("at an unknown offset on broker {id}"),
         });

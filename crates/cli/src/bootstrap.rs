@@ -81,6 +81,9 @@ impl Target {
             ClientError::Closed if !self.security.protocol().uses_sasl() => {
                 "use a broker's listener, not a controller's; if the listener needs TLS or SASL, give the client's settings with --command-config"
             }
+            ClientError::Io(cause) if cause.kind() == std::io::ErrorKind::ConnectionReset => {
+                "check the address; a starting node serves no clients until a majority of the metadata quorum runs, and `vltava health` on its machine says what it waits for"
+            }
             ClientError::TimedOut => "it may hang, or a firewall may drop its packets; check the address",
             _ => &advice::when_refused(&self.bootstrap),
         };

@@ -56,8 +56,8 @@ function partitionsTab(view) {
   return [list, h("div", add)];
 }
 
-function logVerdict({ broker, verdict, end, epoch }) {
-  const position = [end !== null && `ends at ${count(end)}`, epoch !== null && `epoch ${epoch}`].filter(Boolean).join(", ");
+function logVerdict({ broker, candidate, verdict, end, epoch }) {
+  const position = [candidate && "candidate", end !== null && `ends at ${count(end)}`, epoch !== null && `epoch ${epoch}`].filter(Boolean).join(", ");
   return h("div.row", brokerChip(broker), badge(verdict.replaceAll("-", " "), verdict === "complete" ? "good" : "warn"), position);
 }
 

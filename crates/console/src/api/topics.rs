@@ -92,6 +92,7 @@ pub async fn describe(User { cluster, .. }: User, Query(Named { name }): Query<N
             Vec::from_iter(election.replicas.iter().map(|replica| {
                 json!({
                     "broker": replica.broker,
+                    "candidate": replica.candidate,
                     "verdict": replica.verdict,
                     "end": replica.log_end_offset.map(Long),
                     "epoch": replica.last_epoch,

@@ -136,9 +136,18 @@ fn fenced(id: i32, facts: &Facts) -> Finding {
     if facts.partitions.values().any(|state| state.replicas.contains(&id)) {
         let drained = drained_with(id, facts);
         let others = Vec::from_iter(drained.iter().filter(|other| **other != id));
+        let shared = facts.partitions.values().filter(|state| state.replicas.iter().any(|it| drained.contains(it)));
+        let replicas = shared.flat_map(|state| &state.replicas);
+        let awaited = BTreeSet::from_iter(replicas.filter(|it| facts.is_down(**it) && !drained.contains(it)));
+        let action = match awaited.is_empty() {
+            true => "move".to_owned(),
+            false => format!("bring back {} first, and then move", failures::brokers(awaited)),
+        };
         let fix = match others.is_empty() {
-            true => format!("{start} move its replicas to other brokers:"),
-            false => format!("{start} and {} too, move their replicas to other brokers:", failures::brokers(others)),
+            true => format!("{start} {action} its replicas to other brokers:"),
+            false => {
+                format!("{start} and {} too, {action} their replicas to other brokers:", failures::brokers(others))
+            }
         };
         return Finding::warning(Check::Brokers, problem, fix)
             .with_command(["brokers", "drain"])
