@@ -81,7 +81,7 @@ pub struct LogDir {
     facts: Mutex<DirectoryFacts>,
     last_run: Mutex<LastRun>,
     /// See [`markers::read_unreplicated_tails`].
-    unreplicated_tails: Option<BTreeSet<PartitionName>>,
+    unreplicated_tails: Option<OffsetCheckpoint>,
     /// [`LogDir::mark_other_history`] is not durable yet.
     is_other_history_unwritten: AtomicBool,
     /// Whether the flushed marker exists now. Held while it is removed.

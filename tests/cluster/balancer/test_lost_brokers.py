@@ -8,7 +8,7 @@ from test_balancer import add_node
 
 from harness import doctor
 from harness.balancing import configure
-from harness.commands import run_vltava
+from harness.commands import run_vltava, vltava
 from harness.processes import REPLICATED, Cluster, kill_together, wait_for
 from harness.topics import consume, create_topic, produce
 
@@ -73,3 +73,43 @@ def test_the_printed_remedies_replace_lost_brokers(make_cluster, lost):
     for _ in lost:
         follow(cluster, "unregister")
     doctor.wait_cleared(cluster, "is fenced")
+
+
+@pytest.mark.long
+def test_a_replaced_broker_returns_without_an_alarm(make_cluster):
+    """The survivors' high watermarks are from before the last leader's epoch."""
+    cluster = make_cluster(separate_controller=True, **REPLICATED, vltava_balancer_max_disk_percent="100",
+                           replica_high_watermark_checkpoint_interval_ms="3600000")
+    create_topic(cluster, TOPIC, 1, 3)
+    produce(cluster, TOPIC, [{"value": b"first epoch"}])
+    cluster.leader(TOPIC).kill()
+    produce(cluster, TOPIC, [{"value": b"second epoch"}])
+    last_leader = cluster.leader(TOPIC)
+    survivors = [*cluster.controllers, *cluster.others(last_leader)]
+    cluster.start().wait_in_sync(TOPIC)
+    kill_together(survivors)
+    last_leader.stop()
+
+    cluster.brokers.remove(last_leader)
+    cluster.start()
+    add_node(cluster, 4)
+    follow(cluster, "drain")
+    cluster.brokers.append(last_leader)
+    last_leader.start()
+    wait_for("the old log's removal", lambda: not (last_leader.data / f"{TOPIC}-0").exists(), 60)
+    assert not list(last_leader.data.glob("*-stray"))
+    assert [record.value() for record in consume(cluster, TOPIC, 2)] == [b"first epoch", b"second epoch"]
+
+
+@pytest.mark.long
+def test_a_drain_names_what_waits_for_a_broker_in_maintenance(make_cluster):
+    cluster = make_cluster(separate_controller=True, **REPLICATED, vltava_balancer_max_disk_percent="100")
+    create_topic(cluster, TOPIC, 1, 3)
+    add_node(cluster, 4)
+    vltava(cluster, "brokers", "maintenance", 2)
+    cluster.broker(2).stop()
+    cluster.broker(3).kill()
+    doctor.wait_named(cluster, "broker 3 is fenced")
+    assert any("bring back broker 2 first" in row["fix"] for row in findings(cluster, "brokers"))
+    preview = run_vltava("brokers", "drain", 3, "--dry-run", "-b", cluster.bootstrap)
+    assert f"cannot move {TOPIC}-0: the replica on broker 2 is down" in preview.stderr

@@ -4,6 +4,7 @@ import pytest
 from test_set_aside import FREQUENT_SWEEPS, append, export, items, last_copies
 
 from harness import wire
+from harness.commands import run_vltava
 from harness.processes import kill_together, wait_for
 from harness.topics import create_topic
 
@@ -52,3 +53,13 @@ def test_the_marker_of_unreplicated_tails_ends_with_them(make_cluster):
     marker.touch()
     broker.start()
     wait_for("the marker's removal", lambda: not marker.exists())
+
+
+@pytest.mark.long
+def test_the_doctor_says_that_a_starting_node_may_lack_its_quorum(make_cluster):
+    cluster = make_cluster()
+    kill_together(cluster.nodes)
+    broker = cluster.broker(1)
+    broker.start()
+    doctor = ("doctor", "-b", broker.address)
+    wait_for("the advice", lambda: "majority of the metadata quorum" in run_vltava(*doctor, code=None).stdout)

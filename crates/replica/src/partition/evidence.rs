@@ -2,6 +2,7 @@
 //! that lacks them (ADR 20). [`vltava_replication::integrity`] makes the decisions.
 
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 
 use vltava_host::task::block_in_place;
 use vltava_metadata::controller::{LogEnd, LogHistory};
@@ -82,10 +83,10 @@ impl Partition {
         }
     }
 
-    /// Whether a follower may lack `acks=1` records of this run or the last.
-    pub(crate) fn has_unreplicated_tail(&self) -> bool {
+    /// The end of the `acks=1` records of this run or the last, if a follower may lack some.
+    pub(crate) fn unreplicated_end(&self) -> Option<Offset> {
         let state = self.state.lock();
-        state.integrity.has_unreplicated_tail(state.role.offsets().high_watermark)
+        state.integrity.unreplicated_end(state.role.offsets().high_watermark)
     }
 
     /// [`reason_to_keep`] for the log that was taken from this replica.
@@ -172,6 +173,7 @@ impl Partition {
     ) -> Result<(), StorageError> {
         let disk = self.disk.read();
         let kept = block_in_place(|| disk.log_dir.set_aside_records(log, offsets, reason));
+        self.context.has_new_set_aside.store(true, Ordering::Relaxed);
         kept.map(drop).inspect_err(|error| disk.on_error(error))
     }
 

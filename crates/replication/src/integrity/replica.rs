@@ -36,6 +36,8 @@ pub struct LastRun {
     pub history: History,
     /// The broker stopped while the log may have had uncommitted records that were acknowledged with `acks=1`.
     pub has_unreplicated_tails: bool,
+    /// The end of those records, if the marker has it.
+    pub unreplicated_end: Option<Offset>,
     /// The checkpoint of high watermarks is missing or malformed.
     pub lacks_high_watermarks: bool,
 }
@@ -159,10 +161,10 @@ impl ReplicaIntegrity {
             && log.epochs.epoch_of(offset).is_some_and(is_kept)
     }
 
-    /// What a shutdown records for [`LastRun::has_unreplicated_tails`].
+    /// What a shutdown records as [`LastRun::unreplicated_end`].
     #[must_use]
-    pub fn has_unreplicated_tail(&self, high_watermark: Offset) -> bool {
-        high_watermark < self.acknowledged_alone_below
+    pub fn unreplicated_end(&self, high_watermark: Offset) -> Option<Offset> {
+        Some(self.acknowledged_alone_below).filter(|end| high_watermark < *end)
     }
 
     /// Whether the replica refused to truncate in the epoch before this one.
@@ -210,12 +212,13 @@ impl ReplicaIntegrity {
     pub fn new(last_run: LastRun, offsets: LogOffsets, epochs: &EpochCache) -> Self {
         let LogOffsets { high_watermark, log_end_offset, .. } = offsets;
         assert!(high_watermark <= log_end_offset, "loading clamps the high watermark to the log");
-        let has_tail = last_run.has_unreplicated_tails && high_watermark < log_end_offset;
+        let tail_end = last_run.unreplicated_end.map_or(log_end_offset, |end| end.min(log_end_offset));
+        let has_tail = last_run.has_unreplicated_tails && high_watermark < tail_end;
         Self {
             history: last_run.history,
             inherited_below: log_end_offset,
             lacks_high_watermark: last_run.lacks_high_watermarks,
-            acknowledged_alone_below: if has_tail { log_end_offset } else { Offset(0) },
+            acknowledged_alone_below: if has_tail { tail_end } else { Offset(0) },
             stopped_in: epochs.epoch_of(log_end_offset.plus(-1)).filter(|_| has_tail),
             ..Self::default()
         }

@@ -141,6 +141,11 @@ fn a_tail_that_is_set_aside_raises_an_alarm_only_with_a_cause() {
     check(20, |it| it.last_run.history = History::Other, Some(Loss::OtherHistory));
     check(20, |it| it.last_run.history = History::Imported, Some(Loss::OtherHistory));
     check(20, |it| it.last_run.has_unreplicated_tails = true, Some(Loss::AcknowledgedAlone));
+    fn stop_with_tail(follower: &mut Follower) {
+        (follower.last_run.has_unreplicated_tails, follower.last_run.unreplicated_end) = (true, Some(Offset(25)));
+    }
+    check(24, stop_with_tail, Some(Loss::AcknowledgedAlone));
+    check(25, stop_with_tail, None);
 
     fn hand_over(follower: &mut Follower) -> &mut Follower {
         follower.policy.handover_epoch = LeaderEpoch(4);
@@ -164,7 +169,7 @@ fn a_tail_that_is_set_aside_raises_an_alarm_only_with_a_cause() {
 
 #[test]
 fn a_shutdown_records_only_a_tail_that_was_acknowledged() {
-    let has_tail = |change: fn(&mut Follower)| Follower::new(change).integrity().has_unreplicated_tail(Offset(20));
+    let has_tail = |change: fn(&mut Follower)| Follower::new(change).integrity().unreplicated_end(Offset(20)).is_some();
     assert!(!has_tail(|it| it.acknowledged_alone_below = 20));
     assert!(has_tail(|it| it.acknowledged_alone_below = 21));
     assert!(has_tail(|it| it.last_run.has_unreplicated_tails = true), "the last shutdown's tail is still there");

@@ -68,7 +68,8 @@ impl LogDir {
     #[must_use]
     pub fn last_run(&self, partition: &PartitionName) -> LastRun {
         let mut last_run = *self.last_run.lock();
-        let is_listed = self.unreplicated_tails.as_ref().is_none_or(|listed| listed.contains(partition));
+        last_run.unreplicated_end = self.unreplicated_tails.as_ref().and_then(|ends| ends.get(partition));
+        let is_listed = self.unreplicated_tails.is_none() || last_run.unreplicated_end.is_some();
         last_run.has_unreplicated_tails = is_listed && self.has_unreplicated_tails();
         last_run.history = match last_run.history {
             _ if !self.may_be_of_other_history(partition) => History::Current,

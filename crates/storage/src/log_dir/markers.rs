@@ -14,17 +14,17 @@
 //! [`vltava_replication::integrity`] draws the conclusions. [`super::incomplete_logs`] has the order in which the flushed
 //! marker, the marks and the start id are written.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use vltava_host::fs;
 use vltava_host::task::block_in_place;
 use vltava_replication::integrity::DirectoryFacts;
-use vltava_types::BrokerEpoch;
+use vltava_types::{BrokerEpoch, Offset};
 
 use super::LogDir;
 use crate::error::AtPath;
-use crate::{PartitionName, StorageError};
+use crate::{OffsetCheckpoint, PartitionName, StorageError};
 
 pub(crate) const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";
 pub(super) const FLUSHED_MARKER_FILE: &str = "vltava-flushed";
@@ -82,14 +82,12 @@ impl LogDir {
         if has_any { fs::write_atomically(&path, b"") } else { fs::remove_if_present(&path) }.at(&path)
     }
 
-    /// Like [`LogDir::set_unreplicated_tails`], but names the logs if the disk has room for that.
-    pub fn list_unreplicated_tails(&self, partitions: &[&PartitionName]) -> Result<(), StorageError> {
-        if partitions.is_empty() {
+    /// Like [`LogDir::set_unreplicated_tails`], but with the end of those records in each log, if the disk has room.
+    pub fn list_unreplicated_tails(&self, ends: BTreeMap<PartitionName, Offset>) -> Result<(), StorageError> {
+        if ends.is_empty() {
             return self.set_unreplicated_tails(false);
         }
-        let path = self.path.join(UNREPLICATED_TAILS_FILE);
-        let list = String::from_iter(partitions.iter().map(|partition| format!("{partition}\n")));
-        match fs::write_atomically(&path, list.as_bytes()).at_or_full(&path) {
+        match OffsetCheckpoint::new(self.path.join(UNREPLICATED_TAILS_FILE), ends).write([]) {
             Err(error) if error.is_full() => self.set_unreplicated_tails(true),
             written => written,
         }
@@ -121,10 +119,9 @@ impl LogDir {
     }
 }
 
-/// The logs that the marker of unreplicated tails names. `None` if it is empty or malformed, and so applies to all.
-pub(super) fn read_unreplicated_tails(log_dir: &Path) -> Option<BTreeSet<PartitionName>> {
-    let list = fs::read_to_string(log_dir.join(UNREPLICATED_TAILS_FILE)).ok()?;
-    list.strip_suffix('\n')?.split('\n').map(|name| name.parse().ok()).collect()
+/// What [`LogDir::list_unreplicated_tails`] has written. `None` if the marker is empty or malformed, and so applies to all logs.
+pub(super) fn read_unreplicated_tails(log_dir: &Path) -> Option<OffsetCheckpoint> {
+    OffsetCheckpoint::open(log_dir.join(UNREPLICATED_TAILS_FILE)).ok().filter(|ends| !ends.partitions().is_empty())
 }
 
 pub(crate) fn write_last_broker_epoch(log_dir: &Path, epoch: BrokerEpoch) -> Result<(), StorageError> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use vltava_host::fs;
 use vltava_replication::integrity::History;
 use vltava_storage::{LogDir, LogManager, MetaProperties, PartitionName, StoppedDirectory};
-use vltava_types::{BrokerId, DirectoryId, PartitionIndex, TopicId};
+use vltava_types::{BrokerId, DirectoryId, Offset, PartitionIndex, TopicId};
 
 use crate::batch::{append, config};
 
@@ -168,15 +168,18 @@ async fn unreplicated_tails_concern_the_listed_logs_or_all() {
     let directory = directory().await;
     let tails = async || {
         let log_dir = open(directory.path(), false).await;
-        names().map(|name| log_dir.last_run(&name).has_unreplicated_tails)
+        names()
+            .map(|name| log_dir.last_run(&name))
+            .map(|run| run.has_unreplicated_tails.then_some(run.unreplicated_end))
     };
-    for (listed, expected) in [(&[&names()[1]][..], [false, true]), (&[], [false, false])] {
-        open(directory.path(), false).await.list_unreplicated_tails(listed).expect("written");
-        assert_eq!(tails().await, expected);
+    for end in [Some(Offset(3)), None] {
+        let ends = end.map(|end| (names()[1].clone(), end)).into_iter().collect();
+        open(directory.path(), false).await.list_unreplicated_tails(ends).expect("written");
+        assert_eq!(tails().await, [None, end.map(Some)]);
     }
-    for empty_or_malformed in ["", "\n", "t-1", "t-1\nt\n"] {
+    for empty_or_malformed in ["", "0\n2\nt 1 3\n"] {
         fs::write(directory.path().join("vltava-unreplicated-tails"), empty_or_malformed.as_bytes()).expect("written");
-        assert_eq!(tails().await, [true, true], "{empty_or_malformed:?}");
+        assert_eq!(tails().await, [Some(None); 2], "{empty_or_malformed:?}");
     }
 }
 

@@ -234,6 +234,7 @@ impl State {
             next.report_fork_point(leader, &mut controller, now_ms);
         }
         next.check_leader(now_ms == MINUTE_MS)?;
+        next.check_replacement_is_quiet()?;
         if let Some(leader) = next.running_leader() {
             next.committers = next.isr_that_may_commit(leader, &next.image).unwrap_or(next.committers);
         }
@@ -249,7 +250,7 @@ impl State {
                 self.faults += 1;
                 if is_clean {
                     broker.disk.has_unreplicated_tail =
-                        integrity.has_unreplicated_tail(broker.disk.offsets().high_watermark);
+                        integrity.unreplicated_end(broker.disk.offsets().high_watermark).is_some();
                     self.fence(index, controller);
                 } else {
                     broker.disk.high_watermark = 0;
@@ -596,6 +597,25 @@ impl State {
         Ok(())
     }
 
+    /// In `flush` mode and without damage, an absent replica that is replaced returns without an alarm. The exception
+    /// is a winner that had itself missed an unverified election, and so names no surviving record (ADR 20).
+    fn check_replacement_is_quiet(&self) -> Result<(), String> {
+        if self.damaged.is_some() || self.setup.durability != Durability::Flush {
+            return Ok(());
+        }
+        for (index, Broker { disk, .. }) in self.brokers.iter().enumerate().filter(|(_, it)| !it.is_running) {
+            let (policy, epochs) = (self.policy(index), disk.epochs());
+            let kept = policy.kept_after_removal(Offset(0)..offset(disk.log.len()), &epochs);
+            let log = LogView::new(disk.offsets(), &epochs, policy, Durability::Flush);
+            let is_known = policy.fork_point.is_some_and(|(epoch, _)| epoch != LeaderEpoch::NONE);
+            let loss = kept.filter(|_| is_known).and_then(|from| disk.open().loss(from, &log));
+            if let Some(loss) = loss {
+                return Err(format!("broker {} would raise a false alarm after its replacement, {loss:?}", index + 1));
+            }
+        }
+        Ok(())
+    }
+
     /// Liveness. Once the controller has heard from all running brokers and waited for the others, the partition has a
     /// leader if their logs provably hold all committed records.
     fn check_availability(&self) -> Result<(), String> {
@@ -718,7 +738,26 @@ fn outages_that_damage_no_disk_raise_no_alarm() {
     let replicas = usize::from(faults.min(3));
     let setup = Setup { replicas, min_isr: replicas - 1, durability, faults, writes: 2, has_damage: false, level: 5 };
     let coverage = explore(setup).unwrap_or_else(|violation| panic!("{violation}"));
-    assert!(coverage.quiet_tails > 0 && coverage.redundant_replicas > 0, "{coverage:?}");
+    assert!(coverage.quiet_tails > 0, "{coverage:?}");
+}
+
+/// One fault begins an epoch, and the other two are the outage.
+#[test]
+#[ignore = "takes up to a minute; part of `just test-long`"]
+fn a_winner_with_an_old_high_watermark_causes_no_alarm() {
+    let durability = Durability::Flush;
+    let setup = Setup { replicas: 2, min_isr: 1, durability, faults: 3, writes: 1, has_damage: false, level: 5 };
+    explore(setup).unwrap_or_else(|violation| panic!("{violation}"));
+}
+
+/// A replica becomes redundant only if two others return from an outage.
+#[test]
+#[ignore = "takes up to a minute; part of `just test-long`"]
+fn no_last_copy_counts_as_redundant() {
+    let durability = Durability::Flush;
+    let setup = Setup { replicas: 3, min_isr: 2, durability, faults: 3, writes: 0, has_damage: true, level: 5 };
+    let coverage = explore(setup).unwrap_or_else(|violation| panic!("{violation}"));
+    assert!(coverage.redundant_replicas > 0 && coverage.losses > 0, "{coverage:?}");
 }
 
 #[test]

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use vltava_host::task;
 use vltava_metadata::ClusterImage;
 use vltava_storage::{LogCheckpoint, PartitionName, RecoveryCheckpoint, StorageError};
-use vltava_types::BrokerId;
+use vltava_types::{BrokerId, Offset};
 
 use super::progress::JobProgress;
 use super::snapshots;
@@ -97,7 +97,7 @@ impl Checkpointer {
         partitions.iter().for_each(|partition| partition.stop_acknowledging_alone());
         // A run that took no roles has settled nothing.
         for disk in self.log_dirs.healthy_disks().filter(|_| !partitions.is_empty()) {
-            report_to_disk(disk, &disk.log_dir.list_unreplicated_tails(&unreplicated_tails(&partitions, disk)));
+            report_to_disk(disk, &disk.log_dir.list_unreplicated_tails(unreplicated_tails(&partitions, disk)));
         }
     }
 
@@ -191,9 +191,9 @@ impl Checkpointer {
     }
 }
 
-fn unreplicated_tails<'a>(partitions: &'a [Arc<Partition>], disk: &Arc<Disk>) -> Vec<&'a PartitionName> {
+fn unreplicated_tails(partitions: &[Arc<Partition>], disk: &Arc<Disk>) -> BTreeMap<PartitionName, Offset> {
     let on_disk = partitions.iter().filter(|partition| Arc::ptr_eq(&partition.disk(), disk));
-    on_disk.filter(|partition| partition.has_unreplicated_tail()).map(|partition| partition.name()).collect()
+    on_disk.filter_map(|partition| partition.unreplicated_end().map(|end| (partition.name().clone(), end))).collect()
 }
 
 /// The recovery points to checkpoint. Syncing their indexes yields to commits and can take long, so logs that were
