@@ -48,8 +48,8 @@ impl Consumer {
         partitions
     }
 
-    async fn read_without_session(&mut self) -> BTreeMap<i32, PartitionData> {
-        by_index(self.connection.call(12, &request(self.offsets.iter())).await.expect("an answer"))
+    async fn read_without_session(&mut self, offsets: &BTreeMap<i32, i64>) -> BTreeMap<i32, PartitionData> {
+        by_index(self.connection.call(12, &request(offsets.iter())).await.expect("an answer"))
     }
 }
 
@@ -297,9 +297,14 @@ async fn a_session_agrees_with_a_full_read_after_any_changes() {
 
 /// `known` holds what the session has last reported of each partition, without records.
 async fn check(consumer: &mut Consumer, known: &mut BTreeMap<i32, PartitionData>, step: usize) {
-    let expected = consumer.read_without_session().await;
-    known.retain(|index, data| consumer.offsets.contains_key(index) && data.error_code == 0);
+    let offsets = consumer.offsets.clone();
+    let mut expected = consumer.read_without_session(&offsets).await;
+    known.retain(|index, data| offsets.contains_key(index) && data.error_code == 0);
     known.extend(consumer.poll(0).await);
+    // A broker without a lease serves again after its first probes, which may end between the two requests.
+    if *known != expected && expected.values().any(|data| error_name(data.error_code) == "NOT_LEADER_OR_FOLLOWER") {
+        expected = consumer.read_without_session(&offsets).await;
+    }
     assert_eq!(*known, expected, "step {step}");
     for data in known.values_mut() {
         (data.records, data.aborted_transactions) = (Some(Bytes::new()), Some(vec![]));
