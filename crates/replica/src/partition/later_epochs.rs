@@ -22,7 +22,11 @@ impl Partition {
     pub(crate) fn keep_later_epochs(&self, current: LeaderEpoch, has_leader: bool) -> bool {
         let mut state = self.state.lock();
         let may_keep = state.discard_policy.may_keep_later_epochs && !state.discard_policy.is_overruled;
-        if !may_keep || !state.log.as_ref().is_some_and(|log| was_written_later(log, current)) {
+        // A corrupt log is not reported, so the controller would never decide about it.
+        if !may_keep
+            || self.status().is_corrupt()
+            || !state.log.as_ref().is_some_and(|log| was_written_later(log, current))
+        {
             return false;
         }
         if current_epoch(&state) != current {
