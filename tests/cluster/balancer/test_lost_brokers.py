@@ -6,7 +6,7 @@ import shlex
 import pytest
 from test_balancer import add_node
 
-from harness import doctor
+from harness import doctor, wire
 from harness.balancing import configure
 from harness.commands import run_vltava, vltava
 from harness.processes import REPLICATED, Cluster, kill_together, wait_for
@@ -113,3 +113,31 @@ def test_a_drain_names_what_waits_for_a_broker_in_maintenance(make_cluster):
     assert any("bring back broker 2 first" in row["fix"] for row in findings(cluster, "brokers"))
     preview = run_vltava("brokers", "drain", 3, "--dry-run", "-b", cluster.bootstrap)
     assert f"cannot move {TOPIC}-0: the replica on broker 2 is down" in preview.stderr
+
+
+@pytest.mark.long
+def test_a_replaced_broker_keeps_its_acks_1_tail_unless_the_topic_is_deleted(make_cluster):
+    cluster = make_cluster(separate_controller=True, broker_session_timeout_ms="6000",
+                           vltava_balancer_max_disk_percent="100")
+    topics = [TOPIC, "deleted"]
+    for topic in topics:
+        vltava(cluster, "kafka-topics", "--create", "--topic", topic, "--replica-assignment", "1:2:3")
+    cluster.wait_in_sync(*topics)
+    leader, *followers = cluster.brokers
+    for follower in followers:
+        follower.pause()
+    with leader.connect() as connection:
+        for topic in topics:
+            assert wire.produce(connection, topic, 0, wire.record_batch([b"tail"]), acks=1)[0] == "NONE"
+    kill_together([*cluster.controllers, *followers])
+    leader.stop()
+
+    cluster.brokers.remove(leader)
+    cluster.start()
+    add_node(cluster, 4)
+    vltava(cluster, "kafka-topics", "--delete", "--topic", "deleted")
+    follow(cluster, "drain")
+    cluster.brokers.append(leader)
+    leader.start()
+    doctor.wait_named(cluster, r"last copy \(items: 1\)")
+    assert len(list(leader.data.glob(f"{TOPIC}-0.*-stray"))) == 1
