@@ -65,7 +65,14 @@ impl Group {
         Ok(self.rows(&progress, |partition| ends.get(partition).copied()))
     }
 
-    /// As [`Group::offsets`], and may fetch records. What the user may not see, or a leader does not say, is unknown.
+    /// As [`Group::offsets`], and may fetch records.
+    pub async fn lags(&self, admin: &mut Admin, name: &str) -> Result<Vec<(Row, Lag)>, AdminError> {
+        let (progress, ends) = self.progress(admin, name).await?;
+        let lags = Lags::measure(admin, &progress, ends).await;
+        Ok(self.rows_with_lag(&progress, &lags))
+    }
+
+    /// As [`Group::lags`], with what retention takes. What the user may not see, or a leader does not say, is unknown.
     pub async fn outlooks(&self, admin: &mut Admin, name: &str) -> Result<Vec<(Row, Lag, Outlook)>, AdminError> {
         let (progress, ends) = self.progress(admin, name).await?;
         let mut lags = Lags::measure(admin, &progress, ends).await;
