@@ -17,6 +17,7 @@ pub mod data_threads;
 pub mod direct_io;
 #[cfg(vltava_sim)]
 pub mod disk;
+pub mod events;
 pub mod fs;
 #[cfg(vltava_sim)]
 pub mod machine;

@@ -6,6 +6,7 @@ mod address;
 mod backoff;
 mod durability;
 mod error_code;
+pub mod event;
 mod ids;
 pub mod mutation;
 mod numbers;
