@@ -14,19 +14,20 @@ from harness import certificates
 from harness.processes import binary, free_ports, wait_for
 from harness.secure import SecureCluster
 
+CHART = ROOT / "deploy/helm/vltava"
 SECURED = {
     "tls": {"secretName": "tls"}, "sasl": {"secretName": "admin"},
     "connect": {"enabled": True, "saslSecretName": "worker", "usersSecretName": "users", "secretName": "databases"},
 }
 
 
-def helm(values):
-    command = [HELM, "template", "vltava", ROOT / "deploy/helm/vltava", "--values", "-"]
+def helm(values, *options, chart=CHART, release="vltava"):
+    command = [HELM, "template", release, chart, *options, "--values", "-"]
     return subprocess.run(command, input=json.dumps(values), capture_output=True, text=True, check=False)
 
 
-def render(values):
-    done = helm(values)
+def render(values, *options, **where):
+    done = helm(values, *options, **where)
     assert done.returncode == 0, done.stderr
     return {f"{one['kind']}/{one['metadata']['name']}": one for one in yaml.safe_load_all(done.stdout) if one}
 

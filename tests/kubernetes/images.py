@@ -31,6 +31,12 @@ def load_all(binary: Path) -> None:
         load(CLIENT, client, {})
 
 
+def load_minimal(binary: Path, tag: str) -> None:
+    with tempfile.TemporaryDirectory() as name:
+        subprocess.run([DEPLOY / "image/assemble", binary, Path(name, "broker")], check=True)
+        load(f"docker.io/library/vltava:{tag}", Path(name, "broker"), dockerfile_settings("\nFROM minimal"))
+
+
 def dockerfile_settings(end: str = "\0") -> dict[str, Any]:
     """The image configuration that deploy/Dockerfile sets before `end`."""
     stage = (DEPLOY / "Dockerfile").read_text().split("FROM scratch AS minimal\n")[1].split(end)[0]

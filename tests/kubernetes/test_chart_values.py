@@ -18,7 +18,7 @@ def test_lint():
 
 
 @pytest.mark.parametrize(("values", "message"), [
-    ({"replica": 3}, "'replica' not allowed"),
+    ({"replica": 3}, "not allowed.*\n  replica: "),
     ({"replicas": 0}, "/replicas"),
     ({"replicas": "three"}, "/replicas"),
     ({"replicas": 2}, "must be at least voters"),
@@ -30,7 +30,6 @@ def test_lint():
     ({"image": {"tag": "a\nb: c"}}, "/image/tag"),
     ({"tls": {"secretName": "a: b"}}, "/tls/secretName"),
     ({"tls": {"combinedKey": "both.pem"}}, "needs tls.secretName"),
-    ({"sasl": {"secretName": "admin"}}, "needs tls.secretName"),
     ({"tieredStorage": {"url": "file:///data"}}, "/tieredStorage/url"),
     ({"tieredStorage": {"url": "s3://logs"}}, "needs tieredStorage.secretName"),
     ({"tieredStorage": {"secretName": "keys"}}, "needs tieredStorage.url"),

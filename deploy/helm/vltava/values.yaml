@@ -1,8 +1,20 @@
 # docs/operate/kubernetes.md explains how to install, scale and upgrade.
+# docs/operate/bitnami-chart.md translates the values of Bitnami's Kafka chart.
+
+# As a dependency, the chart also takes `enabled` for its `condition`, and reads these values under `global`:
+# imageRegistry, imagePullSecrets, defaultStorageClass or storageClass, and compatibility.openshift.adaptSecurityContext.
+
+# Resources are named <release>-<nameOverride>, or <fullnameOverride>. A new name starts a new, empty cluster.
+nameOverride: ""
+fullnameOverride: ""
+# Labels for all resources and pods.
+commonLabels: {}
 
 image:
+  registry: ""
   repository: vltava
   tag: latest
+  digest: ""
   pullPolicy: IfNotPresent
   # Names of Secrets with registry credentials.
   pullSecrets: []
@@ -32,12 +44,19 @@ allowUnreadyAtRevision: 0
 # The volume of each broker. An upgrade cannot change these.
 storage:
   size: 20Gi
-  # Empty selects the cluster's default class.
+  # Empty selects the class under `global`, or else the cluster's default class.
   className: ""
+  ignoreGlobalClass: false
   # A second volume for each broker's journal, such as 1Gi, or 6Gi for thousands of active partitions.
   # Only for a new installation.
   journalSize: ""
   journalClassName: ""
+
+persistence:
+  # Without it, a pod's data is deleted with the pod. Only for data that you can lose.
+  enabled: true
+  # The claim of a single broker, instead of a new one.
+  existingClaim: ""
 
 # Broker settings by their Kafka names, such as `log.retention.hours: 48`.
 config: {}
@@ -51,7 +70,8 @@ tls:
 
 sasl:
   # A Secret with the username and password of the first user, who is the super user. It turns on SCRAM logins and
-  # ACLs, and needs TLS. Neither value may contain a double quote, nor the username a semicolon.
+  # ACLs. Without TLS it also needs the entry controller-password, with which nodes log in to each other.
+  # No value may contain a double quote, nor the username a semicolon.
   secretName: ""
 
 # Access from outside the cluster, with one Service for bootstrapping and one for each broker.
@@ -65,6 +85,14 @@ external:
   host: ""
   # LoadBalancer: a broker advertises <pod>.<domain>:9094. Point each name at that broker's load balancer.
   domain: ""
+  # LoadBalancer, instead of domain: the IPv4 address that each broker's Service requests, and that the broker advertises.
+  # A change restarts the brokers, so list spare addresses for scaling.
+  loadBalancerIPs: []
+  # LoadBalancer, instead of domain: the name or address that each broker advertises, without requesting it.
+  loadBalancerNames: []
+  # LoadBalancer: annotations for each broker's Service.
+  loadBalancerAnnotations: []
+  loadBalancerSourceRanges: []
   annotations: {}
 
 console:
@@ -113,6 +141,53 @@ tieredStorage:
   # Uses the cloud identity of serviceAccountName, or of the node, instead of a Secret.
   instanceCredentials: false
 
+# A Job that runs `vltava apply` after each installation and upgrade. Needs an image of 0.1.5 or later.
+provisioning:
+  enabled: false
+  # The file of docs/operate/apply.md, as values or as text: --set-file provisioning.file=cluster.yaml
+  # file:
+  #   topics: [{name: orders, partitions: 6}]
+  # Allows that page's destructive steps, such as shortening retention.
+  allowDestructive: false
+  # Where the file's passwords come from. These work like the brokers' values of the same names.
+  extraEnvVars: []
+  extraEnvVarsCM: ""
+  extraEnvVarsSecret: ""
+  extraVolumes: []
+  extraVolumeMounts: []
+  podLabels: {}
+  podAnnotations: {}
+
+# Resources for the Prometheus Operator, which selects them by `labels`. An empty namespace means the release's.
+metrics:
+  serviceMonitor:
+    enabled: false
+    namespace: ""
+    labels: {}
+    interval: ""
+    scrapeTimeout: ""
+    relabelings: []
+    metricRelabelings: []
+  # Vltava's alerts, for this cluster. It needs the ServiceMonitor.
+  prometheusRule:
+    enabled: false
+    namespace: ""
+    labels: {}
+
+networkPolicy:
+  # Only brokers may then connect to the nodes' port 9093.
+  enabled: false
+  # If false, clients must be pods of this namespace with the label <name>-client: "true", or match the labels below.
+  allowExternal: true
+  ingressPodMatchLabels: {}
+  # Labels of other namespaces, and of the clients in them.
+  ingressNSMatchLabels: {}
+  ingressNSPodMatchLabels: {}
+  extraIngress: []
+  # If false, pods reach only DNS and each other. Add rules for an object store, connectors, and rack.fromNode's API server.
+  allowExternalEgress: true
+  extraEgress: []
+
 # An existing ServiceAccount for the brokers. They get no token for the Kubernetes API.
 serviceAccountName: ""
 
@@ -123,10 +198,26 @@ resources:
   limits:
     memory: 2Gi
 
+# For every pod and container. Each field replaces that of the default, null removes it, and `enabled: false` removes all.
+# The default is the Pod Security Standard `restricted`, a read-only root, and the user and groups 1000, or on OpenShift none.
+podSecurityContext: {}
+containerSecurityContext: {}
+
+# For the brokers. These, commonLabels and existingClaim may contain templates, such as {{ .Release.Name }}.
+extraEnvVars: []
+# The names of a ConfigMap and a Secret whose entries become variables.
+extraEnvVarsCM: ""
+extraEnvVarsSecret: ""
+extraVolumes: []
+extraVolumeMounts: []
+
+priorityClassName: ""
 podAnnotations: {}
 podLabels: {}
 nodeSelector: {}
 tolerations: []
 # Replaces the default, which prefers a different node for each broker.
 affinity: {}
+# Replaces the default, which prefers an even spread over zones.
+topologySpreadConstraints: []
 clusterDomain: cluster.local

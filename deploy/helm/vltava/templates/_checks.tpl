@@ -2,16 +2,10 @@
 {{- define "vltava.checkValues" -}}
 {{- $name := include "vltava.name" . }}
 {{- if not (regexMatch "^[a-z][-a-z0-9]{0,49}$" $name) }}
-{{- fail (printf "the release name gives the Service name %q, which must start with a letter, have no dot, and have at most 50 characters" $name) }}
+{{- fail (printf "the release name, nameOverride or fullnameOverride gives the Service name %q, which must start with a letter, have no dot, and have at most 50 characters" $name) }}
 {{- end }}
 {{- if lt (int .Values.replicas) (int .Values.voters) }}
 {{- fail (printf "replicas (%d) must be at least voters (%d), because the first pods are the metadata quorum; for a single broker, install with voters=1" (int .Values.replicas) (int .Values.voters)) }}
-{{- end }}
-{{- if and .Values.sasl.secretName (not .Values.tls.secretName) }}
-{{- fail "sasl.secretName needs tls.secretName: nodes authenticate each other by certificate" }}
-{{- end }}
-{{- if and .Values.storage.journalClassName (not .Values.storage.journalSize) }}
-{{- fail "storage.journalClassName needs storage.journalSize" }}
 {{- end }}
 {{- if and .Values.tls.combinedKey (not .Values.tls.secretName) }}
 {{- fail "tls.combinedKey needs tls.secretName" }}
@@ -36,10 +30,13 @@
 {{- fail (printf "podLabels: %s is set by the chart" $key) }}
 {{- end }}
 {{- end }}
-{{- with .Values.external }}
-{{- if and .enabled (eq .type "LoadBalancer") (not .domain) }}
-{{- fail "external.type=LoadBalancer needs external.domain, under which each broker has a name" }}
+{{- range $key, $_ := include "vltava.labels" (dict "Values" (omit .Values "commonLabels") "Release" .Release "Chart" .Chart) | fromYaml }}
+{{- if hasKey ($.Values.commonLabels | default dict) $key }}
+{{- fail (printf "commonLabels: %s is set by the chart" $key) }}
 {{- end }}
+{{- end }}
+{{- if .Values.external.enabled }}
+{{- include "vltava.checkExternal" . }}
 {{- end }}
 {{- $managed := include "vltava.managedSettings" . | fromYaml | keys }}
 {{- $managed = concat $managed (list "node.id" "broker.id" "process.roles" "advertised.listeners" "log.dir" "vltava.journal.dir") }}
@@ -51,11 +48,34 @@
 {{- fail (printf "config: %s is set by the chart" $key) }}
 {{- end }}
 {{- end }}
+{{- range .Values.extraEnvVars }}
+{{- $key := regexReplaceAll "^KAFKA_(CFG_)?" .name "" | lower | replace "___" "-" | replace "_" "." }}
+{{- if or (has .name (list "POD_NAME" "HOST_IP" "VLTAVA_BOOTSTRAP_SERVER")) (and (hasPrefix "KAFKA_" .name) (has $key $managed)) }}
+{{- fail (printf "extraEnvVars: %s is set by the chart" .name) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "vltava.checkExternal" -}}
+{{- $external := .Values.external }}
+{{- range $key := list "loadBalancerIPs" "loadBalancerNames" "loadBalancerAnnotations" "loadBalancerSourceRanges" }}
+{{- with get $external $key }}
+{{- if ne $external.type "LoadBalancer" }}
+{{- fail (printf "external.%s needs external.type=LoadBalancer" $key) }}
+{{- end }}
+{{- if and (ne $key "loadBalancerSourceRanges") (lt (len .) (int $.Values.replicas)) }}
+{{- fail (printf "external.%s needs an entry for each of the %d brokers, and has %d" $key (int $.Values.replicas) (len .)) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- if and (eq $external.type "LoadBalancer") (eq (empty $external.domain) (include "vltava.loadBalancerHosts" . | fromJsonArray | empty)) }}
+{{- fail "external.type=LoadBalancer needs external.domain, under which each broker has a name, or instead external.loadBalancerIPs or external.loadBalancerNames" }}
+{{- end }}
 {{- end }}
 
 {{/* Nodes that differ in these cannot form one quorum, so a rolling update must not change them. */}}
 {{- define "vltava.quorum" -}}
-voters={{ int .Values.voters }}, tls={{ not (empty .Values.tls.secretName) }}
+voters={{ int .Values.voters }}, tls={{ not (empty .Values.tls.secretName) }}{{ if eq (include "vltava.protocol" .) "SASL_PLAINTEXT" }}, sasl=true{{ end }}
 {{- end }}
 
 {{- define "vltava.checkUpgrade" -}}
@@ -64,7 +84,11 @@ voters={{ int .Values.voters }}, tls={{ not (empty .Values.tls.secretName) }}
 {{- if ne $running $wanted }}
 {{- fail (printf "a rolling update cannot change the quorum from (%s) to (%s); see the limits in docs/operate/kubernetes.md" $running $wanted) }}
 {{- end }}
-{{- $claims := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "vltava.name" .) | dig "spec" "volumeClaimTemplates" list }}
+{{- $statefulSet := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "vltava.name" .) }}
+{{- $claims := dig "spec" "volumeClaimTemplates" list $statefulSet }}
+{{- if and $statefulSet (ne (empty $claims) (empty (include "vltava.createsClaims" .))) }}
+{{- fail "an upgrade cannot change persistence, because Kubernetes cannot change the claims of a StatefulSet" }}
+{{- end }}
 {{- if and $claims (ne (gt (len $claims) 1) (not (empty .Values.storage.journalSize))) }}
 {{- fail "storage.journalSize cannot be added or removed by an upgrade, because Kubernetes cannot change the claims of a StatefulSet" }}
 {{- end }}

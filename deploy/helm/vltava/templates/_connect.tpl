@@ -1,7 +1,7 @@
 {{/* Another name than the brokers', whose Services, budget and rollout policy must not select workers. */}}
 {{- define "vltava.connect.selector" -}}
 app.kubernetes.io/name: vltava-connect
-app.kubernetes.io/instance: {{ quote .Release.Name }}
+app.kubernetes.io/instance: {{ include "vltava.instance" . | quote }}
 {{- end }}
 
 {{/* The worker settings that the chart derives from its values, as YAML. `connect.config` cannot replace them. */}}

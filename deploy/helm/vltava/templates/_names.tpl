@@ -1,6 +1,12 @@
 {{/* The name of the StatefulSet, and the prefix of all other names. */}}
 {{- define "vltava.name" -}}
-{{ .Release.Name }}{{ if not (contains "vltava" .Release.Name) }}-vltava{{ end }}
+{{- $suffix := .Values.nameOverride | default "vltava" }}
+{{- .Values.fullnameOverride | default (contains $suffix .Release.Name | ternary .Release.Name (print .Release.Name "-" $suffix)) }}
+{{- end }}
+
+{{/* What selectors tell clusters apart by. With name overrides, one release can have several. */}}
+{{- define "vltava.instance" -}}
+{{ if or .Values.nameOverride .Values.fullnameOverride }}{{ include "vltava.name" . }}{{ else }}{{ .Release.Name }}{{ end }}
 {{- end }}
 
 {{/* A pod's DNS name is <pod>.<this>. */}}
@@ -8,15 +14,36 @@
 {{ include "vltava.name" . }}-headless.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}
 
+{{/* No override changes the name, because the rollout policy selects pods by it. */}}
 {{- define "vltava.selector" -}}
 app.kubernetes.io/name: vltava
-app.kubernetes.io/instance: {{ quote .Release.Name }}
+app.kubernetes.io/instance: {{ include "vltava.instance" . | quote }}
 {{- end }}
 
 {{- define "vltava.labels" -}}
 {{ include "vltava.selector" . }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
+{{- with .Values.commonLabels }}
+{{ tpl (toYaml .) $ }}
+{{- end }}
+{{- end }}
+
+{{/* Takes the root, the labels that select a pod, and the user's labels for it. */}}
+{{- define "vltava.podLabels" -}}
+{{- $root := first . }}
+{{- $common := tpl (toYaml ($root.Values.commonLabels | default dict)) $root | fromYaml }}
+{{- merge dict (index . 1) (last . | default dict) $common | toJson }}
+{{- end }}
+
+{{/* `global.imageRegistry` does not apply to a repository that names its own registry. */}}
+{{- define "vltava.image" -}}
+{{- $image := .Values.image }}
+{{- $registry := $image.registry }}
+{{- if not (regexMatch `^([^/]*[.:][^/]*|localhost)/` $image.repository) }}
+{{- $registry = (.Values.global).imageRegistry | default $registry }}
+{{- end }}
+{{- with $registry }}{{ . }}/{{ end }}{{ $image.repository }}:{{ $image.tag }}{{ with $image.digest }}@{{ . }}{{ end }}
 {{- end }}
 
 {{/* The brokers' ServiceAccount. Empty means the namespace's default one. */}}

@@ -5,23 +5,22 @@
 {{- $advertised := printf "INTERNAL://%s:9092,CONTROLLER://%s:9093" $host $host }}
 {{- $annotations := dict "prometheus.io/scrape" "true" "prometheus.io/port" "9644" }}
 {{- $annotations = mergeOverwrite $annotations (.Values.podAnnotations | default dict) }}
-{{- /* These two restart the pods when what they read from the ConfigMap changes. */}}
+{{- /* These annotations restart the pods when what they read from the ConfigMap changes. */}}
 {{- $_ := set $annotations "vltava/settings" (include "vltava.properties" . | sha256sum) }}
 {{- with .Values.external }}
 {{- if and .enabled (eq .type "NodePort") }}
 {{- $_ := set $annotations "vltava/node-port" (.nodePort | int | toString) }}
 {{- $advertised = printf "%s,EXTERNAL://%s:${directory:/etc/vltava/config:$(POD_NAME).port}" $advertised (.host | default "$(HOST_IP)") }}
+{{- else if and .enabled (include "vltava.loadBalancerHosts" $ | fromJsonArray) }}
+{{- $_ := set $annotations "vltava/load-balancers" (include "vltava.loadBalancerHosts" $ | sha256sum) }}
+{{- $advertised = printf "%s,EXTERNAL://${directory:/etc/vltava/config:$(POD_NAME).host}:9094" $advertised }}
 {{- else if .enabled }}
 {{- $advertised = printf "%s,EXTERNAL://$(POD_NAME).%s:9094" $advertised .domain }}
 {{- end }}
 {{- end }}
 {{- $secrets := dict "tls" .Values.tls.secretName "sasl" .Values.sasl.secretName "tiered-storage" (.Values.tieredStorage).secretName }}
 metadata:
-  labels:
-    {{- include "vltava.selector" . | nindent 4 }}
-    {{- with .Values.podLabels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+  labels: {{ include "vltava.podLabels" (list . (include "vltava.selector" . | fromYaml) .Values.podLabels) }}
   annotations: {{ toJson $annotations }}
 spec:
   {{- with include "vltava.serviceAccount" . }}
@@ -45,6 +44,9 @@ spec:
               matchLabels:
                 {{- include "vltava.selector" . | nindent 16 }}
   {{- end }}
+  {{- if .Values.topologySpreadConstraints }}
+  topologySpreadConstraints: {{ toJson .Values.topologySpreadConstraints }}
+  {{- else }}
   topologySpreadConstraints:
     - maxSkew: 1
       topologyKey: topology.kubernetes.io/zone
@@ -52,10 +54,11 @@ spec:
       labelSelector:
         matchLabels:
           {{- include "vltava.selector" . | nindent 10 }}
+  {{- end }}
   {{- if (.Values.rack).fromNode }}
   initContainers:
     - name: rack
-      {{- include "vltava.helperContainer" . | nindent 6 }}
+      {{- include "vltava.container" . | nindent 6 }}
       {{- with .Values.resources }}
       # Other resources than the broker's could change the pod's QoS class.
       resources: {{ toJson . }}
@@ -82,10 +85,8 @@ spec:
   {{- end }}
   containers:
     - name: broker
-      image: {{ printf "%s:%s" .Values.image.repository .Values.image.tag | quote }}
-      imagePullPolicy: {{ .Values.image.pullPolicy }}
+      {{- include "vltava.container" . | nindent 6 }}
       args: [serve, /etc/vltava/config/server.properties]
-      terminationMessagePolicy: FallbackToLogsOnError
       ports:
         - name: kafka
           containerPort: 9092
@@ -119,6 +120,8 @@ spec:
         # For commands in `kubectl exec`. The certificate need not name localhost.
         - name: VLTAVA_BOOTSTRAP_SERVER
           value: {{ $host }}:9092
+        {{- include "vltava.extraItems" (list . .Values.extraEnvVars) | nindent 8 }}
+      {{- include "vltava.envFrom" (list . .Values) | nindent 6 }}
       # /livez answers during log recovery, so no probe restarts a broker for that.
       startupProbe:
         httpGet:
@@ -143,11 +146,6 @@ spec:
       {{- with .Values.resources }}
       resources: {{ toJson . }}
       {{- end }}
-      securityContext:
-        allowPrivilegeEscalation: false
-        readOnlyRootFilesystem: true
-        capabilities:
-          drop: [ALL]
       volumeMounts:
         - name: data
           mountPath: /var/lib/vltava
@@ -170,7 +168,16 @@ spec:
           readOnly: true
         {{- end }}
         {{- end }}
+        {{- include "vltava.extraItems" (list . .Values.extraVolumeMounts) | nindent 8 }}
   volumes:
+    {{- if (.Values.persistence).existingClaim }}
+    - name: data
+      persistentVolumeClaim:
+        claimName: {{ tpl .Values.persistence.existingClaim . | quote }}
+    {{- else if include "vltava.isEphemeral" . }}
+    - name: data
+      emptyDir: {}
+    {{- end }}
     - name: config
       configMap:
         name: {{ $name }}
@@ -194,40 +201,5 @@ spec:
         defaultMode: 0440
     {{- end }}
     {{- end }}
-{{- end }}
-
-{{/* The user, the registry credentials and the nodes of every pod. */}}
-{{- define "vltava.podPolicy" -}}
-securityContext:
-  runAsNonRoot: true
-  runAsUser: 1000
-  runAsGroup: 1000
-  fsGroup: 1000
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile:
-    type: RuntimeDefault
-{{- with .Values.image.pullSecrets }}
-imagePullSecrets:
-  {{- range . }}
-  - name: {{ quote . }}
-  {{- end }}
-{{- end }}
-{{- with .Values.nodeSelector }}
-nodeSelector: {{ toJson . }}
-{{- end }}
-{{- with .Values.tolerations }}
-tolerations: {{ toJson . }}
-{{- end }}
-{{- end }}
-
-{{/* What every container but the broker has. */}}
-{{- define "vltava.helperContainer" -}}
-image: {{ printf "%s:%s" .Values.image.repository .Values.image.tag | quote }}
-imagePullPolicy: {{ .Values.image.pullPolicy }}
-terminationMessagePolicy: FallbackToLogsOnError
-securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities:
-    drop: [ALL]
+    {{- include "vltava.extraItems" (list . .Values.extraVolumes) | nindent 4 }}
 {{- end }}

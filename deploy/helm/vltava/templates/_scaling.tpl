@@ -49,30 +49,10 @@ spec:
 {{- $current := .current }}
 {{- with .root }}
 {{- $name := include "vltava.name" . }}
-{{- $secrets := dict "tls" .Values.tls.secretName "sasl" .Values.sasl.secretName }}
-{{- $servers := list }}
-{{- range until (int .Values.voters) }}
-{{- $servers = append $servers (printf "%s-%d.%s:9092" $name . (include "vltava.podDomain" $.root)) }}
-{{- end }}
-{{- /* With the brokers' labels, it would join their Services and their disruption budget. */}}
-{{- $labels := dict "app.kubernetes.io/name" "vltava-scaling" "app.kubernetes.io/instance" .Release.Name }}
-{{- $annotations := dict "vltava/client-properties" (include "vltava.clientProperties" .) }}
-metadata:
-  labels: {{ merge $labels ((.Values.scaling).podLabels | default dict) | toJson }}
-  annotations: {{ merge $annotations ((.Values.scaling).podAnnotations | default dict) | toJson }}
-spec:
-  restartPolicy: Never
-  terminationGracePeriodSeconds: 1
-  automountServiceAccountToken: false
-  enableServiceLinks: false
-  {{- include "vltava.podPolicy" . | nindent 2 }}
-  {{- with (.Values.affinity).nodeAffinity }}
-  affinity:
-    nodeAffinity: {{ toJson . }}
-  {{- end }}
+{{- include "vltava.jobPod" (list . "scaling" .Values.scaling) }}
   containers:
     - name: scaling
-      {{- include "vltava.helperContainer" . | nindent 6 }}
+      {{- include "vltava.container" . | nindent 6 }}
       resources:
         requests: {cpu: 100m, memory: 64Mi}
         limits: {cpu: 500m, memory: 512Mi}
@@ -81,8 +61,7 @@ spec:
         - {{ $command }}
         - --stateful-set={{ $name }}
         - --replicas={{ int .Values.replicas }}
-        - --bootstrap-server={{ join "," $servers }}
-        - --command-config=/etc/vltava/client/client.properties
+        {{- include "vltava.jobArguments" . | nindent 8 }}
       env:
         - name: VLTAVA_CURRENT_REPLICAS
           {{- if $current }}
@@ -96,49 +75,8 @@ spec:
               optional: true
           {{- end }}
       volumeMounts:
-        - name: client
-          mountPath: /etc/vltava/client
-          readOnly: true
-        {{- range $volume, $secret := $secrets }}
-        {{- if $secret }}
-        - name: {{ $volume }}
-          mountPath: /etc/vltava/{{ $volume }}
-          readOnly: true
-        {{- end }}
-        {{- end }}
+        {{- include "vltava.jobMounts" . | nindent 8 }}
   volumes:
-    - name: client
-      downwardAPI:
-        items:
-          - path: client.properties
-            fieldRef:
-              fieldPath: metadata.annotations['vltava/client-properties']
-    {{- range $volume, $secret := $secrets }}
-    {{- if $secret }}
-    - name: {{ $volume }}
-      secret:
-        secretName: {{ quote $secret }}
-        defaultMode: 0440
-        optional: true
-    {{- end }}
-    {{- end }}
+    {{- include "vltava.jobVolumes" . | nindent 4 }}
 {{- end }}
 {{- end }}
-
-{{/* The settings of a client that acts as the super user. They refer to the Secrets, and contain none. */}}
-{{- define "vltava.clientProperties" -}}
-security.protocol={{ include "vltava.protocol" . }}
-{{- if .Values.tls.secretName }}
-{{- range $key, $value := include "vltava.managedSettings" . | fromYaml }}
-{{- if or (hasPrefix "ssl." $key) (hasPrefix "config.providers" $key) }}
-{{ $key }}={{ $value }}
-{{- end }}
-{{- end }}
-{{- end }}
-{{- if .Values.sasl.secretName }}
-{{- $mechanisms := get (.Values.config | default dict) "sasl.enabled.mechanisms" | toString }}
-sasl.mechanism=SCRAM-SHA-{{ contains "SCRAM-SHA-256" $mechanisms | ternary 256 512 }}
-sasl.username=${directory:/etc/vltava/sasl:username}
-sasl.password=${directory:/etc/vltava/sasl:password}
-{{- end }}
-{{ end }}

@@ -11,7 +11,7 @@ controller.quorum.voters: {{ join "," $voters }}
 controller.listener.names: CONTROLLER
 inter.broker.listener.name: INTERNAL
 listeners: INTERNAL://:9092,CONTROLLER://:9093{{ if .Values.external.enabled }},EXTERNAL://:9094{{ end }}
-listener.security.protocol.map: INTERNAL:{{ $protocol }},EXTERNAL:{{ $protocol }},CONTROLLER:{{ if $tls.secretName }}SSL{{ else }}PLAINTEXT{{ end }}
+listener.security.protocol.map: INTERNAL:{{ $protocol }},EXTERNAL:{{ $protocol }},CONTROLLER:{{ if $tls.secretName }}SSL{{ else }}{{ $protocol }}{{ end }}
 log.dirs: /var/lib/vltava/data
 {{- if .Values.storage.journalSize }}
 vltava.journal.dir: /var/lib/vltava-journal
@@ -75,6 +75,15 @@ ssl.keystore.certificate.chain: ${directory:/etc/vltava/tls:tls.crt}
 authorizer.class.name: org.apache.kafka.metadata.authorizer.StandardAuthorizer
 vltava.scram.initial.users: SCRAM-SHA-512={{ $user }},SCRAM-SHA-256={{ $user }}
 {{- end }}
+{{- if eq $protocol "SASL_PLAINTEXT" }}
+{{- /* A node bypasses ACLs, so nodes must log in. Their user is not stored, so it works on no other listener. */}}
+sasl.mechanism.controller.protocol: SCRAM-SHA-512
+listener.name.controller.sasl.enabled.mechanisms: SCRAM-SHA-512
+listener.name.controller.scram-sha-512.sasl.jaas.config: >-
+  org.apache.kafka.common.security.scram.ScramLoginModule required
+  username="vltava-node" password="${directory:/etc/vltava/sasl:controller-password}";
+vltava.node.principals: User:vltava-node
+{{- end }}
 {{- end }}
 
 {{/* The settings that `config` may replace. None depends on `replicas`, so that scaling restarts no broker. */}}
@@ -92,7 +101,12 @@ super.users: User:${directory:/etc/vltava/sasl:username}
 
 {{/* The security protocol of the listeners for clients. */}}
 {{- define "vltava.protocol" -}}
-{{ if .Values.sasl.secretName }}SASL_SSL{{ else if .Values.tls.secretName }}SSL{{ else }}PLAINTEXT{{ end }}
+{{ if .Values.sasl.secretName }}SASL_{{ end }}{{ if .Values.tls.secretName }}SSL{{ else }}PLAINTEXT{{ end }}
+{{- end }}
+
+{{/* What the brokers advertise behind load balancers, by ordinal, as JSON. It is empty if they use `external.domain`. */}}
+{{- define "vltava.loadBalancerHosts" -}}
+{{ .Values.external.loadBalancerNames | default .Values.external.loadBalancerIPs | default list | toJson }}
 {{- end }}
 
 {{/* server.properties. */}}

@@ -15,3 +15,8 @@ data:
   {{ $name }}-{{ . }}.port: {{ add $.Values.external.nodePort 1 . | quote }}
   {{- end }}
   {{- end }}
+  {{- if .Values.external.enabled }}
+  {{- range $ordinal, $host := include "vltava.loadBalancerHosts" . | fromJsonArray }}
+  {{ $name }}-{{ $ordinal }}.host: {{ quote $host }}
+  {{- end }}
+  {{- end }}

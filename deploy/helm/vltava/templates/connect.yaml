@@ -37,7 +37,7 @@ spec:
       {{- include "vltava.connect.selector" . | nindent 6 }}
   template:
     metadata:
-      labels: {{ merge (include "vltava.connect.selector" . | fromYaml) ($connect.podLabels | default dict) | toJson }}
+      labels: {{ include "vltava.podLabels" (list . (include "vltava.connect.selector" . | fromYaml) $connect.podLabels) }}
       # The checksum replaces the pods when their settings change.
       annotations: {{ merge (dict "vltava/settings" (sha256sum $properties)) ($connect.podAnnotations | default dict) | toJson }}
     spec:
@@ -54,7 +54,7 @@ spec:
               {{- include "vltava.connect.selector" . | nindent 14 }}
       containers:
         - name: worker
-          {{- include "vltava.helperContainer" . | nindent 10 }}
+          {{- include "vltava.container" . | nindent 10 }}
           args: [connect-distributed, /etc/vltava/config/worker.properties]
           ports:
             - name: rest

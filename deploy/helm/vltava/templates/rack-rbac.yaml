@@ -9,7 +9,7 @@ metadata:
 automountServiceAccountToken: false
 {{- end }}
 {{- if ne (toString .Values.rack.createRole) "false" }}
-{{- $role := printf "vltava-rack:%s:%s" .Release.Namespace .Release.Name }}
+{{- $role := printf "vltava-rack:%s:%s" .Release.Namespace (include "vltava.instance" .) }}
 ---
 # RBAC cannot limit this to the pod's own node.
 apiVersion: rbac.authorization.k8s.io/v1

@@ -6,6 +6,9 @@ metadata:
   name: {{ $name }}-headless
   labels:
     {{- include "vltava.labels" . | nindent 4 }}
+    {{- if ((.Values.metrics).serviceMonitor).enabled }}
+    vltava/metrics: "true"
+    {{- end }}
 spec:
   selector:
     {{- include "vltava.selector" . | nindent 4 }}

@@ -1,4 +1,5 @@
 {{- include "vltava.checkValues" . }}
+{{- include "vltava.checkStorage" . }}
 {{- include "vltava.checkUpgrade" . }}
 {{- include "vltava.checkReadiness" . }}
 {{- $name := include "vltava.name" . }}
@@ -16,6 +17,10 @@ spec:
   replicas: {{ int .Values.replicas }}
   # No broker becomes ready without a quorum, so the pods must start together.
   podManagementPolicy: Parallel
+  {{- if include "vltava.isEphemeral" . }}
+  # A new pod is empty, and may be ready just before it votes again.
+  minReadySeconds: 10
+  {{- end }}
   updateStrategy:
     type: RollingUpdate
     # Without this, a pod that is deleted during an update may return with the old template.
@@ -26,6 +31,9 @@ spec:
       {{- include "vltava.selector" . | nindent 6 }}
   template:
     {{- include "vltava.pod" . | trim | nindent 4 }}
+  {{- if include "vltava.createsClaims" . }}
+  {{- /* A global class of "-" selects volumes without a class. */}}
+  {{- $class := include "vltava.storageClass" . }}
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
     whenScaled: Retain
@@ -34,8 +42,8 @@ spec:
         name: data
       spec:
         accessModes: [ReadWriteOnce]
-        {{- with .Values.storage.className }}
-        storageClassName: {{ quote . }}
+        {{- with $class }}
+        storageClassName: {{ trimPrefix "-" . | quote }}
         {{- end }}
         resources:
           requests:
@@ -45,10 +53,11 @@ spec:
         name: journal
       spec:
         accessModes: [ReadWriteOnce]
-        {{- with $.Values.storage.journalClassName | default $.Values.storage.className }}
-        storageClassName: {{ quote . }}
+        {{- with $.Values.storage.journalClassName | default $class }}
+        storageClassName: {{ trimPrefix "-" . | quote }}
         {{- end }}
         resources:
           requests:
             storage: {{ quote . }}
     {{- end }}
+  {{- end }}

@@ -1,0 +1,66 @@
+{{/* The user, the registry credentials, the priority and the nodes of every pod. */}}
+{{- define "vltava.podPolicy" -}}
+{{- $default := dict "runAsNonRoot" true "runAsUser" 1000 "runAsGroup" 1000 "fsGroup" 1000 "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") -}}
+securityContext: {{ include "vltava.securityContext" (list . $default .Values.podSecurityContext) }}
+{{- $pullSecrets := list }}
+{{- range concat .Values.image.pullSecrets ((.Values.global).imagePullSecrets | default list) }}
+{{- $pullSecrets = append $pullSecrets (kindIs "map" . | ternary . (dict "name" .)) }}
+{{- end }}
+{{- with $pullSecrets }}
+imagePullSecrets: {{ uniq . | toJson }}
+{{- end }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ quote . }}
+{{- end }}
+{{- with .Values.nodeSelector }}
+nodeSelector: {{ toJson . }}
+{{- end }}
+{{- with .Values.tolerations }}
+tolerations: {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{/* What every container has. */}}
+{{- define "vltava.container" -}}
+{{- $default := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) -}}
+image: {{ include "vltava.image" . | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+terminationMessagePolicy: FallbackToLogsOnError
+securityContext: {{ include "vltava.securityContext" (list . $default .Values.containerSecurityContext) }}
+{{- end }}
+
+{{/* Takes the root, the default fields and the user's. OpenShift assigns the ids, and refuses a pod that names others. */}}
+{{- define "vltava.securityContext" -}}
+{{- $root := first . }}
+{{- $context := index . 1 }}
+{{- range $key, $value := last . }}
+{{- $_ := set $context $key $value }}
+{{- if kindIs "invalid" $value }}
+{{- $_ := unset $context $key }}
+{{- end }}
+{{- end }}
+{{- $adapt := ((($root.Values.global).compatibility).openshift).adaptSecurityContext | default "auto" }}
+{{- if not (has $adapt (list "auto" "force" "disabled")) }}
+{{- fail "global.compatibility.openshift.adaptSecurityContext must be auto, force or disabled" }}
+{{- end }}
+{{- if or (eq $adapt "force") (and (eq $adapt "auto") ($root.Capabilities.APIVersions.Has "security.openshift.io/v1")) }}
+{{- $context = omit $context "runAsUser" "runAsGroup" "fsGroup" }}
+{{- end }}
+{{- eq (toString $context.enabled) "false" | ternary dict (omit $context "enabled") | toJson }}
+{{- end }}
+
+{{/* Takes the root and a list of the user's, whose items continue one of the chart's lists. */}}
+{{- define "vltava.extraItems" -}}
+{{- with last . }}{{ tpl (toYaml .) (first $) }}{{ end }}
+{{- end }}
+
+{{/* Takes the root, and the values that may have extraEnvVarsCM and extraEnvVarsSecret. */}}
+{{- define "vltava.envFrom" -}}
+{{- $sources := list }}
+{{- range $kind, $name := dict "configMapRef" (last .).extraEnvVarsCM "secretRef" (last .).extraEnvVarsSecret }}
+{{- if $name }}
+{{- $sources = append $sources (dict $kind (dict "name" (tpl $name (first $)))) }}
+{{- end }}
+{{- end }}
+{{- with $sources }}envFrom: {{ toJson . }}{{ end }}
+{{- end }}

@@ -1,0 +1,40 @@
+{{/* Empty unless the brokers keep their data in an emptyDir. */}}
+{{- define "vltava.isEphemeral" -}}
+{{ if eq (toString (.Values.persistence).enabled) "false" }}true{{ end }}
+{{- end }}
+
+{{/* Empty unless the StatefulSet has claim templates. */}}
+{{- define "vltava.createsClaims" -}}
+{{ if not (or (include "vltava.isEphemeral" .) (.Values.persistence).existingClaim) }}true{{ end }}
+{{- end }}
+
+{{/* The class of the data's claims. A running StatefulSet keeps its class whatever `global` says, because it cannot change. */}}
+{{- define "vltava.storageClass" -}}
+{{- $global := (.Values.global).storageClass | default (.Values.global).defaultStorageClass }}
+{{- if or .Values.storage.className .Values.storage.ignoreGlobalClass (not $global) }}
+{{- .Values.storage.className }}
+{{- else }}
+{{- $claims := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "vltava.name" .) | dig "spec" "volumeClaimTemplates" list }}
+{{- if $claims }}{{ $spec := (first $claims).spec }}{{ $spec.storageClassName | default (hasKey $spec "storageClassName" | ternary "-" "") }}{{ else }}{{ $global }}{{ end }}
+{{- end }}
+{{- end }}
+
+{{- define "vltava.checkStorage" -}}
+{{- $isEphemeral := include "vltava.isEphemeral" . }}
+{{- $hasSeveral := gt (int .Values.replicas) 1 }}
+{{- if and .Values.storage.journalClassName (not .Values.storage.journalSize) }}
+{{- fail "storage.journalClassName needs storage.journalSize" }}
+{{- end }}
+{{- if and .Values.storage.journalSize (not (include "vltava.createsClaims" .)) }}
+{{- fail "storage.journalSize cannot be combined with persistence.enabled=false or persistence.existingClaim" }}
+{{- end }}
+{{- if and (.Values.persistence).existingClaim $isEphemeral }}
+{{- fail "persistence.existingClaim needs persistence.enabled=true" }}
+{{- end }}
+{{- if and (.Values.persistence).existingClaim $hasSeveral }}
+{{- fail (printf "brokers cannot share persistence.existingClaim; set replicas=1 and voters=1, or leave it out and name the claims data-%s-0, data-%[1]s-1 and so on" (include "vltava.name" .)) }}
+{{- end }}
+{{- if and $isEphemeral $hasSeveral (eq (int .Values.voters) 1) }}
+{{- fail "with persistence.enabled=false, several brokers need 3 or 5 voters: a single voter would return empty and form a new cluster, which the other brokers refuse" }}
+{{- end }}
+{{- end }}

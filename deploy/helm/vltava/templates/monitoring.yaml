@@ -1,0 +1,58 @@
+{{- $name := include "vltava.name" . }}
+{{- $labels := include "vltava.labels" . | fromYaml }}
+{{- $monitor := (.Values.metrics).serviceMonitor | default dict }}
+{{- $rule := (.Values.metrics).prometheusRule | default dict }}
+{{- if $monitor.enabled }}
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: {{ $name }}
+  namespace: {{ $monitor.namespace | default .Release.Namespace | quote }}
+  labels: {{ merge dict ($monitor.labels | default dict) $labels | toJson }}
+spec:
+  namespaceSelector:
+    matchNames: [{{ quote .Release.Namespace }}]
+  # The headless Service, which also has the brokers that are not ready.
+  selector:
+    matchLabels:
+      {{- include "vltava.selector" . | nindent 6 }}
+      vltava/metrics: "true"
+  endpoints:
+    - port: http
+      # The alerts and the dashboard expect this job.
+      relabelings: {{ prepend ($monitor.relabelings | default list) (dict "action" "replace" "targetLabel" "job" "replacement" "vltava") | toJson }}
+      {{- range $key, $value := pick $monitor "interval" "scrapeTimeout" "metricRelabelings" }}
+      {{- if $value }}
+      {{ $key }}: {{ toJson $value }}
+      {{- end }}
+      {{- end }}
+{{- end }}
+{{- if $rule.enabled }}
+{{- if not $monitor.enabled }}
+{{- fail "metrics.prometheusRule.enabled needs metrics.serviceMonitor.enabled, whose labels the alerts select" }}
+{{- end }}
+{{- $groups := (.Files.Get "files/alerts.yml" | fromYaml).groups }}
+{{- if not $groups }}
+{{- fail "the chart's files/alerts.yml has no rules. It is a symbolic link, which a clone on Windows lacks; copy deploy/compose/prometheus/alerts.yml over it" }}
+{{- end }}
+{{- /* One Prometheus may scrape several clusters, so each series is limited to this one. */}}
+{{- $scope := dict "namespace" .Release.Namespace "service" (print $name "-headless") }}
+{{- $matchers := printf "namespace=%q,service=%q" $scope.namespace $scope.service }}
+{{- range $groups }}
+{{- range .rules }}
+{{- $braced := regexReplaceAll `\b(up|vltava_\w+)([^\w{]|$)` .expr "${1}{}${2}" }}
+{{- $_ := set . "expr" (regexReplaceAll `\b(up|vltava_\w+)\{` $braced (print "${1}{" $matchers ",") | replace ",}" "}") }}
+{{- $_ := set . "labels" (merge dict $scope (.labels | default dict)) }}
+{{- end }}
+{{- end }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  name: {{ $name }}
+  namespace: {{ $rule.namespace | default .Release.Namespace | quote }}
+  labels: {{ merge dict ($rule.labels | default dict) $labels | toJson }}
+spec:
+  groups:
+    {{- toYaml $groups | nindent 4 }}
+{{- end }}

@@ -1,0 +1,43 @@
+"""The values of the released chart still render what Kubernetes cannot change."""
+
+import shutil
+import tarfile
+from pathlib import Path
+
+import pytest
+from test_chart_workers import CHART, SECURED, render
+
+#: git archive --format=tar.gz --prefix=vltava/ 8ce3c53c:deploy/helm/vltava
+RELEASED = Path(__file__).with_name("8ce3c53-chart.tar.gz")
+EVERYTHING = SECURED | {
+    "replicas": 4, "storage": {"className": "fast", "journalSize": "1Gi"}, "rack": {"fromNode": True},
+    "console": {"enabled": True}, "external": {"enabled": True}, "podLabels": {"team": "a"},
+    "image": {"repository": "registry.example/vltava", "pullSecrets": ["registry"]},
+}
+BALANCED = {"external": {"enabled": True, "type": "LoadBalancer", "domain": "kafka.example"}, "voters": 1}
+
+
+def immutable(resource):
+    spec = resource.get("spec", {})
+    if resource["kind"] == "StatefulSet":
+        fields = {key: value for key, value in spec.items() if key != "template"}
+        return fields, resource["metadata"]["annotations"]["vltava/quorum"]
+    return [spec.get(key) for key in ("selector", "clusterIP", "type", "ports")], resource.get("roleRef")
+
+
+@pytest.mark.parametrize(("release", "values"), [("vltava", {}), ("shop", EVERYTHING), ("my-vltava-1", BALANCED)])
+def test_names_selectors_and_claims_stay(release, values):
+    before, after = ({name: immutable(one) for name, one in render(values, chart=chart, release=release).items()}
+                     for chart in (RELEASED, CHART))
+    assert after == before
+
+
+def test_reused_values_need_no_new_default(tmp_path):
+    """With --reuse-values, Helm takes the defaults of the former chart."""
+    shutil.copytree(CHART, tmp_path / "vltava")
+    with tarfile.open(RELEASED) as archive:
+        (tmp_path / "vltava/values.yaml").write_bytes(archive.extractfile("vltava/values.yaml").read())
+    values = EVERYTHING | {"networkPolicy": {"enabled": True}, "provisioning": {"enabled": True, "file": "topics: []"},
+                           "metrics": {"serviceMonitor": {"enabled": True}, "prometheusRule": {"enabled": True}}}
+    for some in ({}, values):
+        assert render(some, chart=tmp_path / "vltava") == render(some)
