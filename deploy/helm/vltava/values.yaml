@@ -64,8 +64,8 @@ config: {}
 tls:
   # A Secret with tls.crt, tls.key and ca.crt. It turns on TLS for clients and mutual TLS between nodes.
   secretName: ""
-  # An entry of that Secret with both key and certificate, such as cert-manager's tls-combined.pem. Brokers reload it
-  # when it changes. Without one, a renewed certificate needs `kubectl rollout restart`.
+  # An entry of that Secret with both key and certificate, such as cert-manager's tls-combined.pem, to use in
+  # place of tls.key and tls.crt.
   combinedKey: ""
 
 sasl:
