@@ -148,3 +148,28 @@ def test_connections_are_counted(make_cluster):
 def test_kafkas_names_can_be_turned_off(make_cluster):
     state = scrape(make_cluster(1, vltava_metrics_kafka_names_enable="false").broker(1))
     assert "vltava_partitions" in state and not [series for series in state if series.startswith("kafka_")]
+
+
+def test_other_spellings_have_the_same_values(make_cluster):
+    cluster = make_cluster(1, vltava_metrics_kafka_names_extra="confluent,grafana,bitnami")
+    broker = cluster.broker(1)
+    create_topic(cluster, "orders", replicas=1)
+    with broker.connect() as connection:
+        assert wire.produce(connection, "orders", 0, wire.record_batch([b"one", b"two", b"three"]))[0] == "NONE"
+
+    state, requests = scrape(broker), "kafka_network_requestmetrics_"
+    expected = {
+        TOPICS + "messagesinpersec": 3, TOPICS + "messagesinpersec" + ORDERS: 3,
+        TOPICS + "total_messagesinpersec_count": 3, TOPICS + "messagesinpersec_count" + ORDERS: 3,
+        TOPICS + "messagesin_total" + ORDERS: 3,
+        CONTROLLER + "activecontrollercount": 1, CONTROLLER + "activecontrollercount_value": 1,
+        CONTROLLER + "preferredreplicaimbalancecount": 0,
+        "kafka_server_kafkaserver_brokerstate": 3, "kafka_server_kafkaserver_total_brokerstate_value": 3,
+        "kafka_log_log_logstartoffset" + ORDERS_0: 0, "kafka_log_log_logendoffset" + ORDERS_0: 3,
+        "kafka_cluster_partition_underreplicated" + ORDERS_0: 0,
+        requests + 'requestspersec{request="Produce"}': 1, requests + 'requestspersec_count{request="Produce"}': 1,
+    }
+    assert {series: state.get(series) for series in expected} == expected
+    assert state[requests + 'totaltimems{request="Produce",quantile="0.99"}'] > 0
+    families = re.findall(r"^# TYPE (\S+)", broker.get("/metrics", 30)[1], re.M)
+    assert len(families) == len(set(families)), "strict parsers refuse a repeated family"

@@ -28,6 +28,7 @@ use vltava_host::{clock, fs, output};
 use vltava_storage::LogDir;
 
 use super::view::NodeView;
+pub(super) use kafka_names::KafkaNames;
 use out::Out;
 use state::{ClusterState, ReplicaState};
 
@@ -82,15 +83,17 @@ impl Collector for Scrape {
         let out = &mut Out(&mut encoder);
         process(out)?;
         logging(out)?;
+        events(out)?;
         let Some(view) = &self.0 else { return Ok(()) };
         let cluster = ClusterState::read(view);
         quorum(out, view, &cluster)?;
         balancer::encode(out, view.quorum.balancer_status().as_ref())?;
         certificates(out, view)?;
         jobs::encode(out, &view.jobs())?;
-        let broker = view.broker.as_ref().map(|running| &*running.broker);
-        let broker = broker.map(|broker| (broker, ReplicaState::read(broker, &cluster.image)));
-        if let Some((broker, replicas)) = &broker {
+        let replicas = view.broker.as_ref().map(|running| ReplicaState::read(&running.broker, &cluster.image));
+        let running = view.broker.as_ref().zip(replicas.as_ref());
+        if let Some((running, replicas)) = running {
+            let broker = &*running.broker;
             clients(out, broker)?;
             partitions(out, broker, replicas)?;
             traffic(out, broker)?;
@@ -103,9 +106,9 @@ impl Collector for Scrape {
             streams_groups(out, broker)?;
             transactions(out, broker)?;
             mirrors::encode(out, broker)?;
-            remote::encode(out, broker, view.idle_meter.is_some())?;
+            remote::encode(out, broker, view.kafka_names.is_some())?;
         }
-        view.idle_meter.as_ref().map_or(Ok(()), |meter| kafka_names::encode(out, meter, &cluster, broker.as_ref()))
+        view.kafka_names.as_ref().map_or(Ok(()), |names| names.encode(out, &cluster, running))
     }
 }
 
@@ -121,6 +124,13 @@ fn process(out: &mut Out<'_, '_>) -> fmt::Result {
     out.counter("process_cpu_seconds", "User and system CPU time", (field(14) + field(15)) as f64 / ticks_per_second)?;
     let open_files = fs::read_dir("/proc/self/fd").map_or(0, Iterator::count);
     out.gauge("process_open_fds", "Open files and sockets", open_files as u64)
+}
+
+fn events(out: &mut Out<'_, '_>) -> fmt::Result {
+    let counts = super::events::counts();
+    let by_kind = counts.by_kind.into_iter().map(|(kind, count)| ([("kind", kind)], count));
+    out.counters("vltava_events", "Events that the node has recorded", by_kind)?;
+    out.counter("vltava_events_dropped", "Events that the node has removed from its history", counts.dropped)
 }
 
 fn logging(out: &mut Out<'_, '_>) -> fmt::Result {

@@ -11,7 +11,7 @@ use vltava_metadata::features::CONTROLLER_VERSION;
 use vltava_quorum::Handle;
 use vltava_types::BrokerId;
 
-use super::idle::IdleMeter;
+use super::metrics::KafkaNames;
 use super::quorum_contact::QuorumContact;
 use super::stuck_replicas;
 
@@ -24,7 +24,7 @@ pub struct NodeView {
     pub(super) broker: Option<BrokerView>,
     pub(super) security: Arc<Security>,
     /// `None` if the metrics under Kafka's names are disabled.
-    pub(super) idle_meter: Option<Arc<IdleMeter>>,
+    pub(super) kafka_names: Option<Arc<KafkaNames>>,
     pub(super) kafka_originals: super::KafkaOriginals,
 }
 
@@ -38,6 +38,16 @@ pub(super) struct BrokerView {
 impl BrokerView {
     fn is_serving(&self) -> bool {
         *self.state.borrow() != BrokerState::Starting && self.broker.replicas.is_serving()
+    }
+
+    /// The lifecycle's state follows the session, which a broker can serve without.
+    pub(super) fn effective_state(&self) -> BrokerState {
+        let is_serving = self.is_serving();
+        match *self.state.borrow() {
+            BrokerState::Running if !is_serving => BrokerState::Fenced,
+            BrokerState::Fenced if is_serving => BrokerState::Running,
+            state => state,
+        }
     }
 }
 
@@ -99,14 +109,8 @@ impl NodeView {
         let Some(running) = &self.broker else {
             return if self.quorum_contact.was_ever_confirmed() { Ok(()) } else { Err(Unready::NoQuorum) };
         };
-        // The state follows the session, which a broker can serve without.
-        let state = match *running.state.borrow() {
-            BrokerState::Running if !is_serving => BrokerState::Fenced,
-            BrokerState::Fenced if is_serving => BrokerState::Running,
-            state => state,
-        };
         let image = self.quorum.images().borrow().clone();
-        broker_readiness(state, &image, self.node_id)
+        broker_readiness(running.effective_state(), &image, self.node_id)
     }
 
     /// [`NodeView::readiness`], and what else keeps the broker from taking writes.

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric, MetricEncoder};
+use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
@@ -59,15 +59,10 @@ impl Out<'_, '_> {
         help: &str,
         values: impl Iterator<Item = (L, u64)>,
     ) -> fmt::Result {
-        let mut metric = self.counter_family(name, help)?;
+        let mut metric = self.0.encode_descriptor(name, help, None, MetricType::Counter)?;
         for (labels, value) in values {
             ConstCounter::new(value).encode(metric.encode_family(&labels)?)?;
         }
         Ok(())
-    }
-
-    /// Begins a counter whose series the caller writes.
-    pub fn counter_family<'s>(&'s mut self, name: &'s str, help: &str) -> Result<MetricEncoder<'s>, fmt::Error> {
-        self.0.encode_descriptor(name, help, None, MetricType::Counter)
     }
 }

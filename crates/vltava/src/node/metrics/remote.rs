@@ -8,7 +8,6 @@ use prometheus_client::metrics::MetricType;
 use vltava_broker::Broker;
 use vltava_metadata::controller::remote::MAX_REMOTE_SEGMENTS;
 
-use super::kafka_names::meter_names;
 use super::out::Out;
 
 /// The sums over the partitions of a topic that this broker leads.
@@ -99,8 +98,9 @@ pub(super) fn encode(out: &mut Out<'_, '_>, broker: &Broker, has_kafka_names: bo
         "Bytes read from the object store",
         counters.get.bytes.load(Relaxed),
     )?;
-    let kafka_names = has_kafka_names.then(|| meter_names("kafka_server_brokertopicmetrics_remotecopybytes"));
-    for name in kafka_names.iter().flatten().map(String::as_str).chain(["vltava_remote_uploaded_bytes"]) {
+    let kafka_names =
+        ["kafka_server_brokertopicmetrics_remotecopybytes", "kafka_server_brokertopicmetrics_remotecopybytespersec"];
+    for name in kafka_names.into_iter().filter(|_| has_kafka_names).chain(["vltava_remote_uploaded_bytes"]) {
         out.counter(name, "Bytes written to the object store", counters.put.bytes.load(Relaxed))?;
     }
     Ok(())
