@@ -83,6 +83,10 @@ impl Scope {
                      {time} --as NAME`"
                 ))?;
             }
+            if topic.predecessors.len() > MAX_PREDECESSORS {
+                let more = topic.predecessors.len() - MAX_PREDECESSORS;
+                monitor.notice(format!("warning: topic {name}: {more} more topics of this name are left behind"))?;
+            }
             let topics = BTreeMap::from_iter(topic.id.clone().map(|id| (name.clone(), id)));
             points.insert(name.clone(), Point { time: topic.time, topics, ..Point::default() });
         }

@@ -188,7 +188,7 @@ fn task_json(api: &Api, connector: &Description) -> Value {
         "gaps": task.gaps,
         "last_gap": task.last_gap.as_ref().map(event),
         "restart_at_ms": task.restart_at_ms,
-        "warnings": task.warnings,
+        "warnings": task.shown_warnings(),
     });
     if let Some(bytes) = task.retained_wal_bytes {
         status["retained_wal_bytes"] = json!(bytes);

@@ -11,11 +11,14 @@ use serde::{Deserialize, Serialize};
 use vltava_host::clock;
 use vltava_host::task::{self, JoinHandle};
 
-/// Further topics are used, but not listed.
+/// Further topics are used but not listed, and a warning says so.
 pub(super) const MAX_TRACKED_TOPICS: usize = 10_000;
 
 /// Further warnings of a running task are only logged.
 const MAX_WARNINGS: usize = 200;
+
+/// Ends a list of warnings that was cut.
+const FURTHER_WARNINGS: &str = "further warnings are only in the log of the task's worker";
 
 /// Lives as long as the connector, across restarts of its task.
 #[derive(Default)]
@@ -50,6 +53,23 @@ pub(crate) struct Report {
     pub(crate) topics: BTreeSet<Arc<str>>,
     /// The WAL that a change-capture source's slot keeps on the database server.
     pub(crate) retained_wal_bytes: Option<u64>,
+}
+
+impl Report {
+    /// The warnings that a user sees.
+    pub(crate) fn shown_warnings(&self) -> Vec<String> {
+        let is_full = self.topics.len() >= MAX_TRACKED_TOPICS;
+        let unlisted = is_full.then(|| format!("only {MAX_TRACKED_TOPICS} of the connector's topics can be listed"));
+        self.warnings.iter().cloned().chain(unlisted).collect()
+    }
+
+    pub(super) fn limit_warnings(&mut self, max: usize) {
+        if self.warnings.len() > max {
+            self.warnings.truncate(max);
+            self.warnings.retain(|warning| warning != FURTHER_WARNINGS);
+            self.warnings.push(FURTHER_WARNINGS.to_owned());
+        }
+    }
 }
 
 impl Status {
@@ -109,10 +129,11 @@ impl Status {
     }
 
     pub(super) fn on_warning(&self, message: String) {
-        let warnings = &mut self.report.lock().warnings;
-        if !warnings.contains(&message) {
+        let mut report = self.report.lock();
+        if !report.warnings.contains(&message) {
             tracing::warn!("{message}");
-            warnings.extend((warnings.len() < MAX_WARNINGS).then_some(message));
+            report.warnings.push(message);
+            report.limit_warnings(MAX_WARNINGS);
         }
     }
 
@@ -154,5 +175,22 @@ impl Status {
 impl Drop for Monitor {
     fn drop(&mut self) {
         self.0.abort();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn full_lists_say_that_they_are_incomplete() {
+        let status = Status::default();
+        (0..MAX_WARNINGS).for_each(|number| status.on_warning(number.to_string()));
+        assert_eq!(status.report().shown_warnings().len(), MAX_WARNINGS);
+        (0..=MAX_TRACKED_TOPICS).for_each(|number| status.on_topic(&number.to_string().into()));
+        status.on_warning("one more".to_owned());
+        status.on_warning("another".to_owned());
+        let unlisted = "only 10000 of the connector's topics can be listed";
+        assert_eq!(status.report().shown_warnings()[MAX_WARNINGS - 1..], ["199", FURTHER_WARNINGS, unlisted]);
     }
 }

@@ -133,7 +133,7 @@ pub async fn clusters(store: &dyn Store) -> Result<Vec<StoreId>, StoreError> {
 async fn describe_others(store: &dyn Store, own: StoreId) -> Result<Option<String>, StoreError> {
     let mut others = clusters(store).await?;
     others.retain(|other| *other != own);
-    let mut names = vec![];
+    let (mut names, unread) = (vec![], others.len().saturating_sub(MAX_NAMED_CLUSTERS));
     for other in others.into_iter().take(MAX_NAMED_CLUSTERS) {
         // A broker that stopped while it created the cluster's directory has left only a marker.
         if store.list(&layout::topics_directory(other)).await?.directories.is_empty() {
@@ -143,5 +143,6 @@ async fn describe_others(store: &dyn Store, own: StoreId) -> Result<Option<Strin
         let cluster_id = marker.map_or("unknown".to_owned(), |marker| marker.cluster_id);
         names.push(format!("another cluster (id {cluster_id}) in {}", layout::cluster_directory(other)));
     }
+    names.extend((unread > 0).then(|| format!("up to {unread} more clusters")));
     Ok((!names.is_empty()).then(|| names.join(", ")))
 }

@@ -53,6 +53,8 @@ struct LoggedError {
     partition: Option<String>,
     text: String,
     is_disk_full: bool,
+    /// Whether it took the place of another partition's error.
+    has_displaced: bool,
 }
 
 /// The causes that remain on this broker.
@@ -81,7 +83,8 @@ pub(super) fn problems(now: Instant, conditions: Conditions, replica: impl Fn(&s
         errors.retain(|error| error.lasts(now, conditions, &replica));
         let newest = errors.front()?;
         let partitions = Vec::from_iter(errors.iter().filter_map(|error| error.partition.as_deref())).join(", ");
-        let scope = if partitions.is_empty() { partitions } else { format!(" for {partitions}") };
+        let earlier = if errors.iter().any(|error| error.has_displaced) { " and earlier partitions" } else { "" };
+        let scope = if partitions.is_empty() { partitions } else { format!(" for {partitions}{earlier}") };
         let age_s = now.duration_since(newest.at).as_secs();
         let fix = format!("See that node's log from {age_s} s ago, and docs/operate/doctor.md#logged-errors.");
         Some(Problem::warning(format!("logged an error{scope}: {}", newest.text), fix))
@@ -96,10 +99,11 @@ impl<S: Subscriber> Layer<S> for ErrorRecorder {
         if *site.level() != Level::ERROR || !site.module_path().is_some_and(|path| path.starts_with("vltava")) {
             return;
         }
-        let error = LoggedError::of(event);
+        let mut error = LoggedError::of(event);
         let mut errors = ERRORS.lock();
         let kept = errors.entry((site.file().unwrap_or_default(), site.line().unwrap_or_default())).or_default();
         kept.retain(|earlier| earlier.partition != error.partition);
+        error.has_displaced = kept.len() == MAX_PARTITIONS;
         kept.push_front(error);
         kept.truncate(MAX_PARTITIONS);
     }
@@ -115,8 +119,11 @@ impl LoggedError {
             name if PUBLIC_FIELDS.contains(&name) => parts.push(format!("{name}: {value:?}")),
             _ => {}
         });
-        let text = parts.join("; ").chars().take(MAX_TEXT_CHARS).collect();
-        Self { name: event.metadata().name(), at: Instant::now(), partition, text, is_disk_full }
+        let mut text = parts.join("; ");
+        if let Some((end, _)) = text.char_indices().nth(MAX_TEXT_CHARS) {
+            text.replace_range(end.., " …");
+        }
+        Self { name: event.metadata().name(), at: Instant::now(), partition, text, is_disk_full, has_displaced: false }
     }
 
     fn lasts(&self, now: Instant, conditions: Conditions, replica: impl Fn(&str) -> ReplicaState) -> bool {
@@ -173,6 +180,7 @@ mod tests {
         }
         let text = check(9_000, false, NotHosted);
         assert!(text.starts_with(" for t-99, t-98"));
+        assert!(text.contains("t-84 and earlier partitions: é") && text.ends_with("é …"), "{text}");
         assert_eq!((text.matches("t-").count(), text.matches('é').count()), (MAX_PARTITIONS, MAX_TEXT_CHARS));
     }
 }

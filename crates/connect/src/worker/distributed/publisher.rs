@@ -136,7 +136,7 @@ impl Publisher {
 
 /// A message can quote a record. Its cause is usually at its end.
 fn abridged(mut report: Report) -> Report {
-    report.warnings.truncate(MAX_WARNINGS);
+    report.limit_warnings(MAX_WARNINGS);
     let events = [&mut report.last_error, &mut report.last_gap].into_iter().flatten().map(|(_, message)| message);
     for message in events.chain(&mut report.failure).chain(&mut report.warnings) {
         if message.len() > MAX_MESSAGE_BYTES {

@@ -151,7 +151,9 @@ fn describe(broken: &[Broken]) -> String {
         format!("on {name}, whose replica identity {problem}")
     };
     let first = (!keyless.is_empty()).then(|| without_identity(&keyless));
-    first.into_iter().chain(others.into_iter().take(MAX_NAMED_TABLES).map(other)).collect::<Vec<_>>().join("; and ")
+    let more = (others.len() > MAX_NAMED_TABLES).then(|| format!("on {} more tables", others.len() - MAX_NAMED_TABLES));
+    let named = others.into_iter().take(MAX_NAMED_TABLES).map(other);
+    first.into_iter().chain(named).chain(more).collect::<Vec<_>>().join("; and ")
 }
 
 /// The tables on which PostgreSQL refuses updates or deletes. The query takes no lock on them.

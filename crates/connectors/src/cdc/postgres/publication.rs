@@ -247,7 +247,14 @@ impl Publication {
             silent.partition(|table| sent.iter().any(|sent| is_related(sent, table)));
         let has_rows =
             |table: &&Listed| options.snapshot_mode != SnapshotMode::NoData && options.snapshots(&table.name);
-        for Listed { name, .. } in related.into_iter().filter(has_rows).take(MAX_NAMED_TABLES) {
+        let related = Vec::from_iter(related.into_iter().filter(has_rows));
+        let unnamed = related.len().saturating_sub(MAX_NAMED_TABLES) + unrelated.len().saturating_sub(MAX_NAMED_TABLES);
+        if unnamed > 0 {
+            batch.warn(format!(
+                "the changes of {unnamed} more tables than the warnings name are not published under their names"
+            ));
+        }
+        for Listed { name, .. } in related.into_iter().take(MAX_NAMED_TABLES) {
             batch.warn(format!(
                 "the topic of {name} gets a snapshot but no changes, which are published for its partitions or its \
                  root; leave it out with table.exclude.list, or see publish.via.partition.root"

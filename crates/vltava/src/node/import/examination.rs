@@ -103,7 +103,10 @@ impl Examination {
 
     /// Fails with the refusals, or else logs the adjustments.
     pub(super) fn check(&self, converted: &Converted) -> anyhow::Result<()> {
-        let causes = Vec::from_iter(converted.refusals.iter().take(MAX_CAUSES).map(ToString::to_string));
+        let mut causes = Vec::from_iter(converted.refusals.iter().take(MAX_CAUSES).map(ToString::to_string));
+        if converted.refusals.len() > MAX_CAUSES {
+            causes.push(format!("{} more causes are not listed", converted.refusals.len() - MAX_CAUSES));
+        }
         ensure!(causes.is_empty(), "{REFUSED}: {}", causes.join(".\n"));
         converted.adjustments.iter().for_each(|adjustment| tracing::warn!("{adjustment}"));
         Ok(())
