@@ -1,20 +1,25 @@
 //! A node's TLS and SASL configuration: what each listener demands, and how the node authenticates to other nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use tokio::sync::watch;
-use vltava_metadata::{ClusterImage, scram};
-use vltava_peer::gate::{FindScramUser, Gate, Nodes};
+use vltava_admin_messages::reports::Problem;
+use vltava_metadata::{ClusterImage, Endpoint, scram};
+use vltava_peer::gate::{FindHosts, FindScramUser, Gate, Nodes};
 use vltava_peer::listener::SecuredListener;
-use vltava_peer::security::Credentials;
+use vltava_peer::security::{Credentials, probe, refusals};
 use vltava_peer::server::Acceptor;
 use vltava_security::sasl::scram::{INITIAL_USERS, InitialUser};
 use vltava_security::sasl::{self, JaasFile, ScramCredential};
 use vltava_security::tls::{self, CertificateInfo};
 
-use crate::config::{BrokerConfig, NodeListener, SecurityProtocol};
+use crate::config::{BrokerConfig, CONSOLE_LISTENER_NAME, HostPort, NodeListener, SecurityProtocol};
+
+/// How soon after a reload or a refusal this node tries a handshake with other nodes.
+const PROBE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The loaded stores and JAAS entries of all listeners.
 pub struct Security {
@@ -24,6 +29,8 @@ pub struct Security {
     listeners: BTreeMap<String, Arc<SecuredListener>>,
     /// In the order in which they are tried.
     credentials: Vec<Credentials>,
+    /// For reports only: the console is served before this is loaded, with its own copy.
+    console: Option<tls::Acceptor>,
     images: Arc<OnceLock<watch::Receiver<Arc<ClusterImage>>>>,
 }
 
@@ -60,7 +67,8 @@ impl Security {
                 Err(error) => tracing::debug!("{error}"),
             }
         }
-        Ok(Self { config: config.clone(), node_listeners, listeners, credentials, images: Arc::default() })
+        let console = console_tls(config)?.filter(|_| !listeners.contains_key(CONSOLE_LISTENER_NAME));
+        Ok(Self { config: config.clone(), node_listeners, listeners, credentials, console, images: Arc::default() })
     }
 
     /// Makes this the identity of the process towards other nodes. Call it before the first connection is opened.
@@ -81,6 +89,12 @@ impl Security {
         self.listeners.values().any(|listener| !listener.is_plaintext())
     }
 
+    /// Whether [`Self::watch`] has anything to do.
+    #[must_use]
+    pub fn needs_watching(&self) -> bool {
+        self.has_secured_listener() || !self.credentials.is_empty() || self.console.is_some()
+    }
+
     /// Fetches the keys of OAUTHBEARER issuers, then reloads certificates whenever their files change.
     pub async fn watch(self: Arc<Self>) {
         let watch = |listener: &Arc<SecuredListener>| {
@@ -94,7 +108,55 @@ impl Security {
                 }
             }
         };
-        futures::future::join_all(self.listeners.values().map(watch)).await;
+        let connectors = self.credentials.iter().filter_map(Credentials::tls).cloned();
+        tokio::join!(
+            futures::future::join_all(self.listeners.values().map(watch)),
+            futures::future::join_all(connectors.map(tls::Connector::watch)),
+            futures::future::join_all(self.console.clone().map(tls::Acceptor::watch)),
+            self.probe_nodes(),
+        );
+    }
+
+    /// Tries a handshake with every node after a reload, and with a refused one until it succeeds.
+    async fn probe_nodes(&self) {
+        let mut probed_reloads = 0;
+        loop {
+            tokio::time::sleep(PROBE_INTERVAL).await;
+            let reloads: u64 = self.credentials.iter().filter_map(Credentials::tls).map(tls::Connector::reloads).sum();
+            let refused = refusals();
+            let mut nodes = self.registered_nodes();
+            nodes.retain(|node| reloads != probed_reloads || refused.iter().any(|(endpoint, _)| endpoint == node));
+            probed_reloads = reloads;
+            futures::future::join_all(nodes.iter().map(probe)).await;
+        }
+    }
+
+    fn registered_nodes(&self) -> Vec<Endpoint> {
+        let Some(image) = self.images.get().map(|images| Arc::clone(&images.borrow())) else { return Vec::new() };
+        let others = image.brokers.iter().filter(|(id, _)| **id != self.config.node_id);
+        others.map(|(_, broker)| broker.peer.clone()).collect()
+    }
+
+    /// Stores that cannot be reloaded, and nodes with which this one cannot establish trust.
+    #[must_use]
+    pub fn problems(&self) -> Vec<Problem> {
+        let bound = self.listeners.values().filter_map(|listener| listener.tls()).chain(&self.console);
+        let outgoing = self.credentials.iter().filter_map(Credentials::tls).filter_map(tls::Connector::reload_failure);
+        let failures = bound.filter_map(tls::Acceptor::reload_failure).chain(outgoing).map(|error| error.to_string());
+        let stale = BTreeSet::from_iter(failures).into_iter().map(|failure| {
+            Problem::warning(
+                format!("keeps its previous TLS certificates, because it cannot load the new ones: {failure}"),
+                "Correct the files, which are then loaded without a restart. A new password needs a restart.",
+            )
+        });
+        let refused = refusals().into_iter().map(|(endpoint, reason)| {
+            Problem::warning(
+                format!("cannot open a trusted connection to the node at {}:{} {reason}", endpoint.host, endpoint.port),
+                "Give both nodes certificates or logins that the other accepts, and restart no node until then unless a \
+                 setting must change. See docs/operate/security/nodes.md.",
+            )
+        });
+        stale.chain(refused).collect()
     }
 
     /// Advertised host names that the certificates lack, one line each.
@@ -116,7 +178,12 @@ impl Security {
         let outgoing = self.credentials.iter().filter(|credentials| self.listener(credentials.listener()).is_none());
         let outgoing =
             outgoing.filter_map(|credentials| Some((credentials.listener(), credentials.tls()?.certificates())));
-        bound.chain(outgoing).flat_map(|(name, all)| all.into_iter().map(move |one| (name, one))).collect()
+        let console = self.console.iter().map(|tls| (CONSOLE_LISTENER_NAME, tls.certificates()));
+        bound
+            .chain(outgoing)
+            .chain(console)
+            .flat_map(|(name, all)| all.into_iter().map(move |one| (name, one)))
+            .collect()
     }
 
     /// A listener that this node binds.
@@ -138,7 +205,18 @@ impl Security {
         let own = self.credentials.iter().find(|credentials| credentials.listener() == name);
         let listed = self.config.node_principals().into_iter().collect();
         let nodes = Nodes::new(listed, own.and_then(Credentials::login).cloned(), self.scram_users());
-        Some(Gate::new(acceptor, listener, nodes))
+        Some(Gate::new(acceptor, listener, nodes.with_hosts(self.node_hosts())))
+    }
+
+    fn node_hosts(&self) -> FindHosts {
+        let (images, quorum) = (Arc::clone(&self.images), &self.config.quorum);
+        let configured = quorum.voters.values().chain(&quorum.bootstrap_servers).chain([&self.config.peer.advertised]);
+        let configured: Vec<HostPort> = configured.cloned().collect();
+        Arc::new(move || {
+            let image = images.get().map(|images| Arc::clone(&images.borrow()));
+            let registered = image.iter().flat_map(|image| image.brokers.values()).map(|broker| &broker.peer.host);
+            configured.iter().map(|address| &address.host).chain(registered).cloned().collect()
+        })
     }
 
     fn scram_users(&self) -> FindScramUser {
@@ -158,6 +236,18 @@ impl Security {
             scram_credential(&image, mechanism, user)
         })
     }
+}
+
+/// The TLS of `vltava.console.https.listener`, if that is set. Blocks on the disk.
+pub fn console_tls(config: &BrokerConfig) -> io::Result<Option<tls::Acceptor>> {
+    // Its users log in, so it asks for client certificates only as a SASL_SSL listener would.
+    let (jaas, protocol) = (JaasFile::default(), SecurityProtocol::SaslSsl);
+    let settings = ListenerSettings { config, jaas: &jaas, name: CONSOLE_LISTENER_NAME, protocol };
+    let tls = config.console_https_listener().map(|_| tls::Acceptor::new(&|name| settings.tls_setting(name)));
+    tls.transpose().map_err(|error| {
+        let problem = format!("vltava.console.https.listener uses listener.name.console.ssl.*, or else ssl.*: {error}");
+        io::Error::new(io::ErrorKind::InvalidInput, problem)
+    })
 }
 
 /// A user's credential in the metadata log.

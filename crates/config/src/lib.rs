@@ -32,7 +32,7 @@ pub use legacy::is_removed as is_removed_setting;
 pub use listeners::{HostPort, Listener, SecurityProtocol};
 use reader::Reader;
 pub use schema_registry::SchemaRegistryListener;
-pub use security::NodeListener;
+pub use security::{CONSOLE_LISTENER_NAME, NodeListener};
 
 /// The static settings of a node. They do not change while it runs.
 #[derive(Clone, Debug, PartialEq, Eq)]

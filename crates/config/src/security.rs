@@ -10,6 +10,11 @@ use crate::{BrokerConfig, HostPort, SecurityProtocol};
 
 const LISTENER_PREFIX: &str = "listener.name.";
 
+const CONSOLE_HTTPS_LISTENER: &str = "vltava.console.https.listener";
+
+/// The name in the prefix of the console's own `ssl.*` settings.
+pub const CONSOLE_LISTENER_NAME: &str = "CONSOLE";
+
 /// The classes that `authorizer.class.name` may name. All of them select the one authorizer.
 const AUTHORIZERS: [&str; 3] = [
     "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -86,6 +91,13 @@ impl BrokerConfig {
         split_principals(&list.unwrap_or_default()).map(str::to_owned).collect()
     }
 
+    /// Where the console is served over HTTPS, if it is.
+    #[must_use]
+    pub fn console_https_listener(&self) -> Option<HostPort> {
+        let is_enabled = self.values().text("vltava.console.enable").as_deref() != Some("false");
+        HostPort::parse(&self.values().text(CONSOLE_HTTPS_LISTENER).filter(|_| is_enabled)?)
+    }
+
     /// Whether this node is the only voter and knows of no other node.
     #[must_use]
     pub fn is_alone(&self) -> bool {
@@ -114,6 +126,13 @@ pub(super) fn check_setting(reader: &mut Reader, config: &ConfigDef, name: &str,
             AUTHORIZERS[0], AUTHORIZERS[1]
         )),
         "super.users" | "vltava.node.principals" => {
+            if name == "super.users" && split_principals(value).any(|principal| principal == "User:") {
+                reader.warning(
+                    "super.users has \"User:\", which is every client whose certificate has no subject; nodes need no \
+                     super user, so remove it"
+                        .to_owned(),
+                );
+            }
             if let Some(principal) = split_principals(value).find(|principal| !principal.contains(':')) {
                 let message = format!("{name} has {principal:?}; it is written User:name;User:name");
                 // Kafka reads `super.users` only in its authorizer.
@@ -125,8 +144,11 @@ pub(super) fn check_setting(reader: &mut Reader, config: &ConfigDef, name: &str,
     }
 }
 
-/// Reports node listeners that cannot work, and those that leave a secured cluster open.
+/// Reports listeners of nodes and of the console that cannot work, and those that leave a secured cluster open.
 pub(super) fn check_node_listeners(reader: &mut Reader, config: &BrokerConfig) {
+    if let Some(text) = config.values().text(CONSOLE_HTTPS_LISTENER).filter(|text| HostPort::parse(text).is_none()) {
+        reader.problem(format!("{CONSOLE_HTTPS_LISTENER} is {text:?}; it is written host:port"));
+    }
     let listeners = config.node_listeners();
     let has_authorizer = config.values().text("authorizer.class.name").is_some();
     let protocols = config.listeners.iter().map(|listener| listener.security_protocol);
@@ -170,7 +192,9 @@ fn check_prefix(reader: &mut Reader, config: &ConfigDef, name: &str) {
     let is_sasl = (config.name.contains("sasl.") && !config.name.starts_with("sasl.mechanism."))
         || config.name == "connections.max.reauth.ms";
     let bound = parse_listeners(reader, "listeners").into_iter().map(|(name, _)| name);
-    if !bound.chain(controller_listener_names(reader)).any(|known| known.eq_ignore_ascii_case(listener)) {
+    let console = reader.values().text(CONSOLE_HTTPS_LISTENER).map(|_| CONSOLE_LISTENER_NAME.to_owned());
+    if !bound.chain(controller_listener_names(reader)).chain(console).any(|known| known.eq_ignore_ascii_case(listener))
+    {
         reader.warning(format!("{name} has no effect: this node has no listener {}", listener.to_ascii_uppercase()));
     } else if !is_sasl && (mechanism.is_some() || !config.name.starts_with("ssl.")) {
         let restricts = ["authorizer.class.name", "allow.everyone.if.no.acl.found", "ssl.client.auth"];

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
 use vltava_connect_api::mask::{HIDDEN, REFERENCE};
 use vltava_connect_api::{Config, ConfigError, FileAccess, Properties};
+use vltava_security::tls;
 
 /// Reads a properties file for `${file:…}`.
 pub type ReadProperties = fn(&Path) -> anyhow::Result<Properties>;
@@ -14,8 +16,9 @@ pub type ReadProperties = fn(&Path) -> anyhow::Result<Properties>;
 const MIN_SCRUBBED_BYTES: usize = 4;
 
 /// The config providers by name. `file` and `env` need no declaration.
+#[derive(Clone)]
 pub(crate) struct Providers {
-    providers: BTreeMap<String, Provider>,
+    providers: Arc<BTreeMap<String, Provider>>,
     read_properties: ReadProperties,
 }
 
@@ -52,7 +55,21 @@ impl Providers {
             };
             providers.insert(name, provider);
         }
-        Ok(Self { providers, read_properties })
+        Ok(Self { providers: Arc::new(providers), read_properties })
+    }
+
+    /// Resolves the worker's own settings. Its clients then reload PEM text when the provider's files change.
+    pub(crate) fn resolve_and_follow(&self, properties: &Properties) -> Result<Config, ConfigError> {
+        let mut resolved = self.resolve(properties, Origin::File)?.0.values().clone();
+        for (name, value) in &mut resolved {
+            let (providers, reference) = (self.clone(), Properties::from([(name.clone(), properties[name].clone())]));
+            let again = move || {
+                let (config, _) = providers.resolve(&reference, Origin::File).map_err(|error| error.message)?;
+                Ok(config.values().values().cloned().collect())
+            };
+            *value = tls::follow_provider(name, &properties[name], std::mem::take(value), again);
+        }
+        Ok(Config::new(resolved))
     }
 
     /// Replaces references. As in Kafka, one to an unknown provider stays as it is.

@@ -27,6 +27,8 @@ pub struct Config {
     pub registry: Option<RegistryAccess>,
     /// Refuses every change, whatever the user's ACLs allow.
     pub is_read_only: bool,
+    /// Whether the console itself is served over HTTPS, and not merely by a proxy.
+    pub is_https: bool,
 }
 
 /// How the console reaches the brokers. Holds the trust store's password, so it has no `Debug`.
@@ -70,7 +72,7 @@ impl Config {
     /// A console for loopback only, without Connect.
     #[must_use]
     pub fn new(access: Result<Access, String>) -> Self {
-        Self { access, hosts: Hosts::default(), connect: None, registry: None, is_read_only: false }
+        Self { access, hosts: Hosts::default(), connect: None, registry: None, is_read_only: false, is_https: false }
     }
 }
 

@@ -46,6 +46,14 @@ pub fn check_origin(headers: &HeaderMap) -> Result<(), Error> {
     Err(Error::new(StatusCode::FORBIDDEN, "the request's Origin is not this console; a proxy must pass Host unchanged"))
 }
 
+/// Anyone on the network could have written a page that came over plain HTTP, even from the same host.
+pub fn check_secure_origin(headers: &HeaderMap) -> Result<(), Error> {
+    if headers.get(ORIGIN).is_none_or(|origin| origin.as_bytes().starts_with(b"https://")) {
+        return Ok(());
+    }
+    Err(Error::new(StatusCode::FORBIDDEN, "the request's Origin is not HTTPS; a proxy must use HTTPS too"))
+}
+
 /// Adds the headers that every response carries.
 pub fn protect(headers: &mut HeaderMap) {
     headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));

@@ -105,6 +105,9 @@ impl Console {
             return assets::get(request.method(), request.uri().path());
         }
         guard::check_origin(request.headers())?;
+        if self.0.config.is_https {
+            guard::check_secure_origin(request.headers())?;
+        }
         if self.0.config.is_read_only && !api::only_reads(request.method(), request.uri().path()) {
             return Err(Error::new(StatusCode::FORBIDDEN, "this console is read-only (vltava.console.read.only)"));
         }

@@ -2,6 +2,9 @@
 //!
 //! On a listener that authenticates, a peer must prove to be a node before HTTP/2 begins. A node is this node's own
 //! principal on that listener, or a listed one. The check needs no metadata, which a new node does not have yet.
+//! A certificate without a subject has no principal of its own; see `unnamed`.
+
+mod unnamed;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -15,6 +18,7 @@ use vltava_host::net::slots::{Slot, Slots};
 use vltava_host::net::{TcpListener, TcpStream};
 use vltava_host::{fs, random, task};
 use vltava_security::sasl::{ClientConfig, Mechanism, ScramCredential, ScramMechanism, ScramUsers, ServerConfig, Step};
+use vltava_security::tls::{self, Names};
 use vltava_security::{AUDIT, Principal};
 
 use crate::handshake::{self, Message};
@@ -24,6 +28,7 @@ use crate::security::Throttle;
 use crate::server::{Acceptor, plane_of, read_first_bytes};
 use crate::transport::Transport;
 use crate::{callback, registry};
+use unnamed::NodeNames;
 
 /// A node that has not logged in after this is disconnected.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,8 +37,14 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// silent connections keep nobody out.
 const MAX_PENDING_CONNECTIONS: usize = 4096;
 
+/// The most alternative names that a refusal shows.
+const MAX_SHOWN_NAMES: usize = 4;
+
 /// Finds a SCRAM user other than the node's own.
 pub type FindScramUser = Arc<dyn Fn(ScramMechanism, &str) -> Option<ScramCredential> + Send + Sync>;
+
+/// The hosts at which the known nodes serve other nodes.
+pub type FindHosts = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
 
 /// Authenticates and admits the connections of other nodes on one listener. Cheap to clone.
 #[derive(Clone)]
@@ -55,6 +66,7 @@ pub struct Nodes {
     own_scram_credential: Option<(String, ScramCredential)>,
     own_sasl_principal: OnceCell<Principal>,
     find_scram_user: FindScramUser,
+    find_hosts: FindHosts,
     decoy_seed: [u8; 16],
     warnings: Throttle,
 }
@@ -186,18 +198,15 @@ impl Gate {
             Some(sasl) => nodes.authenticate(sasl, &mechanism, connection).await?,
             None => Ok(certified.clone()),
         };
+        let certificate = certificate_names(connection);
         let failure = match authenticated {
-            Ok(principal) if nodes.contains(&principal, &self.listener).await => {
-                tracing::debug!(listener = self.listener.name(), %from, %principal, "a node has logged in");
-                return Message::Accepted.write(connection).await;
-            }
-            Ok(principal) if principal == Principal::anonymous() => {
-                Failure::shown_to_peer("a node must present a client certificate".to_owned())
-            }
-            Ok(principal) => Failure::shown_to_peer(format!(
-                "{:?} is not a node; if it should be one, list it in vltava.node.principals on all nodes",
-                principal.as_str()
-            )),
+            Ok(principal) => match nodes.admit(&principal, certificate, from, &self.listener).await {
+                Ok(()) => {
+                    tracing::debug!(listener = self.listener.name(), %from, %principal, "a node has logged in");
+                    return Message::Accepted.write(connection).await;
+                }
+                Err(reason) => Failure::shown_to_peer(reason),
+            },
             Err(failure) => failure,
         };
         let refusal = self.refusal(from, &failure.for_log);
@@ -228,9 +237,54 @@ impl Nodes {
             own_login,
             own_sasl_principal: OnceCell::new(),
             find_scram_user,
+            find_hosts: Arc::new(Vec::new),
             decoy_seed: random::bytes(),
             warnings: Throttle::default(),
         }
+    }
+
+    /// Lets a certificate without a subject count as a node's if it names one of these hosts.
+    #[must_use]
+    pub fn with_hosts(self, find_hosts: FindHosts) -> Self {
+        Self { find_hosts, ..self }
+    }
+
+    /// The error says why the peer is not a node.
+    async fn admit(
+        &self,
+        principal: &Principal,
+        certificate: Option<Names>,
+        from: SocketAddr,
+        listener: &SecuredListener,
+    ) -> Result<(), String> {
+        let is_known = self.contains(principal, listener).await;
+        // A mapping rule may also leave nothing of a subject.
+        let unnamed = certificate.filter(|names| names.subject.is_empty() || principal.name().is_empty());
+        match (unnamed, listener.tls().filter(|_| listener.sasl().is_none())) {
+            (Some(peer), Some(tls)) => self.admit_unnamed(&peer, from, is_known, tls),
+            _ if is_known => Ok(()),
+            _ if *principal == Principal::anonymous() => Err("a node must present a client certificate".to_owned()),
+            _ => Err(format!(
+                "{:?} is not a node; if it should be one, list it in vltava.node.principals on all nodes",
+                principal.as_str()
+            )),
+        }
+    }
+
+    /// `is_known` is whether the principal that all such certificates share is that of a node.
+    fn admit_unnamed(&self, peer: &Names, from: SocketAddr, is_known: bool, tls: &tls::Acceptor) -> Result<(), String> {
+        let (own, hosts) = (tls.names(), (self.find_hosts)());
+        let is_peer_local = from.ip().to_canonical().is_loopback();
+        let names = NodeNames { own: &own.alternatives, listed: &self.listed, hosts: &hosts, is_peer_local };
+        let has_own_subject = !peer.subject.is_empty() && peer.subject == own.subject;
+        if names.lists(&peer.alternatives) || (is_known && (has_own_subject || names.recognizes(&peer.alternatives))) {
+            return Ok(());
+        }
+        Err(format!(
+            "the certificate with the names {:?} is not a node, and its subject gives no user name; if it should be \
+             one, add a name of each node's certificate to vltava.node.principals on all nodes, as in DNS:HOST;DNS:HOST",
+            Vec::from_iter(peer.alternatives.iter().take(MAX_SHOWN_NAMES))
+        ))
     }
 
     async fn contains(&self, principal: &Principal, listener: &SecuredListener) -> bool {
@@ -305,6 +359,12 @@ impl Nodes {
             _ => (self.find_scram_user)(mechanism, user),
         }
     }
+}
+
+fn certificate_names(connection: &Transport) -> Option<Names> {
+    let Transport::Tls(stream) = connection else { return None };
+    let leaf = stream.get_ref().1.peer_certificates()?.first()?;
+    Some(Names::of(leaf).unwrap_or_default())
 }
 
 /// Why a login failed. The peer does not learn whether a user exists.

@@ -30,6 +30,9 @@ const REFUSAL_BACKOFF: Duration = Duration::from_millis(500);
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
+/// A refusal that is not repeated within this time is forgotten.
+const REFUSAL_LIFETIME: Duration = Duration::from_secs(30);
+
 static DIALER: RwLock<Option<Arc<Dialer>>> = RwLock::new(None);
 
 /// How this node connects to one listener of other nodes.
@@ -110,8 +113,25 @@ impl Credentials {
 /// Sets the credentials of this process. An endpoint names only its protocol, so all credentials for that protocol are
 /// tried in order.
 pub fn install(credentials: Vec<Credentials>) {
-    let dialer = Dialer { credentials, accepted: Mutex::default(), warnings: Throttle::default() };
+    let dialer =
+        Dialer { credentials, accepted: Mutex::default(), refusals: Mutex::default(), warnings: Throttle::default() };
     *DIALER.write() = Some(Arc::new(dialer));
+}
+
+/// The nodes with which this node's latest handshake failed for lack of trust, each with the reason.
+#[must_use]
+pub fn refusals() -> Vec<(Endpoint, String)> {
+    let Some(dialer) = DIALER.read().clone() else { return Vec::new() };
+    let mut refusals = dialer.refusals.lock();
+    refusals.retain(|_, refusal| refusal.at.elapsed() < REFUSAL_LIFETIME);
+    refusals.values().map(|refusal| (refusal.endpoint.clone(), refusal.reason.clone())).collect()
+}
+
+/// Tries a handshake, whose outcome shows in [`refusals`]. Open connections hide that a new one would be refused.
+pub async fn probe(endpoint: &Endpoint) {
+    if !is_plaintext(endpoint) && !callback::is_offered(endpoint) {
+        drop(dial(endpoint).await);
+    }
 }
 
 /// A connection to another node, ready for the first bytes of `plane`.
@@ -129,6 +149,7 @@ pub(crate) async fn dial(endpoint: &Endpoint) -> io::Result<Transport> {
     }
     let dialer = DIALER.read().clone().ok_or_else(|| no_credentials(endpoint))?;
     let outcome = Box::pin(dialer.dial(endpoint)).await;
+    dialer.record(endpoint, outcome.as_ref().err());
     if let Err(error) = &outcome
         && error.kind() == io::ErrorKind::PermissionDenied
     {
@@ -158,10 +179,30 @@ struct Dialer {
     credentials: Vec<Credentials>,
     /// For each address, the index of the credentials that it accepted last. They are tried first.
     accepted: Mutex<BTreeMap<(String, u16), usize>>,
+    /// By address.
+    refusals: Mutex<BTreeMap<(String, u16), Refusal>>,
     warnings: Throttle,
 }
 
+struct Refusal {
+    endpoint: Endpoint,
+    reason: String,
+    at: Instant,
+}
+
 impl Dialer {
+    fn record(&self, endpoint: &Endpoint, error: Option<&io::Error>) {
+        let address = (endpoint.host.clone(), endpoint.port);
+        // A node without credentials for this protocol is called back instead.
+        let has_tried = self.credentials.iter().any(|it| it.protocol().name() == endpoint.security_protocol);
+        let mut refusals = self.refusals.lock();
+        refusals.retain(|known, refusal| *known != address && refusal.at.elapsed() < REFUSAL_LIFETIME);
+        if let Some(error) = error.filter(|error| has_tried && error.kind() == io::ErrorKind::PermissionDenied) {
+            refusals
+                .insert(address, Refusal { endpoint: endpoint.clone(), reason: error.to_string(), at: Instant::now() });
+        }
+    }
+
     async fn dial(&self, endpoint: &Endpoint) -> io::Result<Transport> {
         let address = (endpoint.host.clone(), endpoint.port);
         let accepted = self.accepted.lock().get(&address).copied();

@@ -23,7 +23,7 @@ use vltava_host::fs;
 use vltava_host::net::slots::{Slot, Slots};
 use vltava_host::net::{TcpListener, TcpStream};
 use vltava_schema::wire::WAIT_HEADER;
-use vltava_security::{AUDIT, Principal, sasl, tls};
+use vltava_security::{Principal, sasl, tls};
 
 use crate::Registry;
 use crate::api::{self, Call};
@@ -41,7 +41,6 @@ const MAX_BODY_BYTES: usize = 4 << 20;
 const SMALL_BODY_BYTES: u64 = 64 << 10;
 const MAX_LARGE_BODIES: usize = 16;
 
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
@@ -131,17 +130,8 @@ impl Server {
     async fn handshake(&self, stream: TcpStream, peer: SocketAddr) -> Option<(Box<dyn Stream>, Principal)> {
         stream.set_nodelay(true).ok()?;
         let Some(tls) = &self.tls else { return Some((Box::new(stream), Principal::anonymous())) };
-        let reason = match timeout(HANDSHAKE_TIMEOUT, Box::pin(tls.accept(stream))).await.ok()? {
-            Ok(accepted) if self.logins.is_some() => return Some((Box::new(accepted.stream), Principal::anonymous())),
-            Ok(accepted) => match accepted.principal {
-                Ok(principal) => return Some((Box::new(accepted.stream), principal)),
-                Err(error) => error.to_string(),
-            },
-            Err(tls::HandshakeError::Refused(reason)) => reason,
-            Err(tls::HandshakeError::Io(_)) => return None,
-        };
-        tracing::info!(target: AUDIT, %peer, api = "SchemaRegistry", reason, "TLS connection refused");
-        None
+        let (stream, principal) = tls.accept_https(stream, peer, "SchemaRegistry", self.logins.is_some()).await?;
+        Some((Box::new(stream), principal))
     }
 
     async fn answer(&self, request: Request<Incoming>, peer: &Peer<'_>) -> Result<Response> {

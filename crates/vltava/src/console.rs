@@ -39,11 +39,12 @@ pub fn from_config(config: &BrokerConfig) -> anyhow::Result<Option<Console>> {
         let secured_as = listeners.iter().find(|listener| listener.name == registry.secured_as.name)?;
         Some(RegistryAccess::local(crate::schema_registry::url(&registry), secured_as))
     });
+    console.is_https = config.console_https_listener().is_some();
     console.is_read_only = values.boolean("vltava.console.read.only");
     console.hosts = Hosts { names: values.list("vltava.console.hosts"), any_ip_address: !is_local };
     if !is_local {
         let advertised = config.listeners.iter().map(|listener| &listener.advertised);
-        console.hosts.names.extend(advertised.chain([address]).map(|address| address.host.clone()));
+        console.hosts.names.extend(advertised.chain([&address]).map(|address| address.host.clone()));
     }
     Ok(Some(Console::new(console)))
 }
@@ -52,11 +53,15 @@ pub fn from_config(config: &BrokerConfig) -> anyhow::Result<Option<Console>> {
 pub fn url(file: &Path) -> Option<String> {
     let properties = vltava_cli::settings_file::read_settings(&file.to_string_lossy()).ok()?;
     let config = BrokerConfig::from_properties(&properties, "localhost").ok()?.config;
-    address(&config).map(|address| format!("http://{address}/"))
+    let scheme = if config.console_https_listener().is_some() { "https" } else { "http" };
+    address(&config).map(|address| format!("{scheme}://{address}/"))
 }
 
-fn address(config: &BrokerConfig) -> Option<&HostPort> {
-    let address = &config.http.as_ref()?.address;
+fn address(config: &BrokerConfig) -> Option<HostPort> {
+    if let Some(address) = config.console_https_listener() {
+        return Some(address);
+    }
+    let address = config.http.as_ref()?.address.clone();
     match config.values().text("vltava.console.enable").as_deref() {
         Some("true") => Some(address),
         // The bound address decides, not the peer's: behind a sidecar proxy every peer is local.

@@ -1,4 +1,5 @@
-//! HTTP for probes and for Prometheus: `/livez`, `/readyz`, `/metrics`. The web console shares the listener.
+//! HTTP for probes and for Prometheus: `/livez`, `/readyz`, `/metrics`. The web console shares the listener, unless
+//! it has its own for HTTPS.
 //!
 //! The listener is bound before the rest of the node starts, so that a broker passes its liveness probe during log
 //! recovery. The number of connections, the size of a request's head and the lifetime of a connection are limited. At
@@ -6,7 +7,7 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::pin;
 use std::time::Duration;
 
@@ -16,15 +17,18 @@ use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode, Uri};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Semaphore, watch};
 use vltava::node::NodeView;
 use vltava::node::metrics;
-use vltava_broker::config::HttpListener;
+use vltava_broker::config::{BrokerConfig, HostPort, HttpListener};
+use vltava_broker::security::console_tls;
 use vltava_console::{Body, Console};
+use vltava_host::net::TcpListener;
 use vltava_host::net::slots::{Slot, Slots};
-use vltava_host::net::{TcpListener, TcpStream};
 use vltava_host::{net, task};
 use vltava_registry::Registry;
+use vltava_security::tls;
 use vltava_storage::LoadProgress;
 
 /// Probes and a scraper need a few connections, and each browser needs six.
@@ -62,45 +66,80 @@ pub enum Phase {
     Stopping,
 }
 
-/// Binds the listener and serves it in the background. Returns `None` if it is disabled, or if it has the default
-/// address and the port is in use, usually by another broker on this machine.
-pub async fn start(
-    listener: Option<&HttpListener>,
-    phase: watch::Receiver<Phase>,
-    console: Option<Console>,
-) -> io::Result<Option<()>> {
-    let Some(HttpListener { address, is_default }) = listener else { return Ok(None) };
-    let host = if address.host.is_empty() { "0.0.0.0" } else { &address.host };
-    let socket = match net::bind(host, address.port).await {
-        Ok(socket) => socket,
-        Err(error) if *is_default => {
-            tracing::warn!("health and metrics are not served at {address} ({error}): set vltava.http.listener");
-            return Ok(None);
-        }
-        Err(error) => return Err(io::Error::new(error.kind(), format!("vltava.http.listener {address}: {error}"))),
-    };
-    rustix::net::listen(&socket, BACKLOG)?;
-    tracing::info!("health and metrics at http://{}/livez, /readyz and /metrics", socket.local_addr()?);
-    if console.is_some() {
-        let mut address = socket.local_addr()?;
-        if address.ip().is_unspecified() {
-            address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
-        }
-        tracing::info!("console at http://{address}/");
-    }
-    task::spawn(accept(socket, phase, console));
-    Ok(Some(()))
+/// What a listener does with the console's paths.
+#[derive(Clone)]
+enum Pages {
+    Off,
+    Served(Console),
+    /// The console is served over HTTPS, on this port.
+    Moved(u16),
 }
 
-async fn accept(socket: TcpListener, phase: watch::Receiver<Phase>, console: Option<Console>) {
+/// Binds the listeners and serves them in the background.
+pub async fn start(config: &BrokerConfig, phase: watch::Receiver<Phase>, console: Option<Console>) -> io::Result<()> {
+    let mut pages = console.map_or(Pages::Off, Pages::Served);
+    if let Some((address, tls)) = config.console_https_listener().zip(console_tls(config)?) {
+        let socket = bind(&address).await.map_err(|error| named(&error, "vltava.console.https.listener", &address))?;
+        let address = local_address(&socket)?;
+        tracing::info!("console at https://{address}/");
+        task::spawn(tls.clone().watch());
+        task::spawn(accept(socket, Some(tls), phase.clone(), pages));
+        pages = Pages::Moved(address.port());
+    }
+    let Some(HttpListener { address, is_default }) = &config.http else { return Ok(()) };
+    let socket = match bind(address).await {
+        Ok(socket) => socket,
+        // Usually another broker on this machine has the port.
+        Err(error) if *is_default => {
+            tracing::warn!("health and metrics are not served at {address} ({error}): set vltava.http.listener");
+            return Ok(());
+        }
+        Err(error) => return Err(named(&error, "vltava.http.listener", address)),
+    };
+    tracing::info!("health and metrics at http://{}/livez, /readyz and /metrics", socket.local_addr()?);
+    if matches!(pages, Pages::Served(_)) {
+        tracing::info!("console at http://{}/", local_address(&socket)?);
+    }
+    task::spawn(accept(socket, None, phase, pages));
+    Ok(())
+}
+
+async fn bind(address: &HostPort) -> io::Result<TcpListener> {
+    let socket = net::bind(if address.host.is_empty() { "0.0.0.0" } else { &address.host }, address.port).await?;
+    rustix::net::listen(&socket, BACKLOG)?;
+    Ok(socket)
+}
+
+fn named(error: &io::Error, setting: &str, address: &HostPort) -> io::Error {
+    io::Error::new(error.kind(), format!("{setting} {address}: {error}"))
+}
+
+/// Where a browser on this machine reaches the socket.
+fn local_address(socket: &TcpListener) -> io::Result<SocketAddr> {
+    let mut address = socket.local_addr()?;
+    if address.ip().is_unspecified() {
+        address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
+    }
+    Ok(address)
+}
+
+async fn accept(socket: TcpListener, tls: Option<tls::Acceptor>, phase: watch::Receiver<Phase>, pages: Pages) {
     let mut slots = Slots::new(MAX_CONNECTIONS);
     loop {
         match socket.accept().await {
-            Ok((stream, _)) => {
-                let (slot, phase, console) = (slots.take().await, phase.clone(), console.clone());
+            Ok((stream, peer)) => {
+                let (slot, tls, phase, pages) = (slots.take().await, tls.clone(), phase.clone(), pages.clone());
+                // The console's live tail sends small writes, which Nagle's algorithm would delay.
+                let _ = stream.set_nodelay(true);
                 task::spawn(async move {
-                    // Errors of a slow or disconnected client are ignored.
-                    let serving = slot.unless_evicted(serve(stream, &phase, console.as_ref(), &slot));
+                    let serving = slot.unless_evicted(async {
+                        let stream: Box<dyn Stream> = match &tls {
+                            Some(tls) => Box::new(tls.accept_https(stream, peer, "Console", true).await?.0),
+                            None => Box::new(stream),
+                        };
+                        // Errors of a slow or disconnected client are ignored.
+                        serve(stream, &phase, &pages, &slot).await.ok()
+                    });
                     let _ = tokio::time::timeout(CONNECTION_TIMEOUT + LAST_REQUEST_TIMEOUT, serving).await;
                 });
             }
@@ -112,23 +151,29 @@ async fn accept(socket: TcpListener, phase: watch::Receiver<Phase>, console: Opt
     }
 }
 
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+
 async fn serve(
-    stream: TcpStream,
+    stream: Box<dyn Stream>,
     phase: &watch::Receiver<Phase>,
-    console: Option<&Console>,
+    pages: &Pages,
     slot: &Slot,
 ) -> Result<(), hyper::Error> {
     let answer = |request: Request<Incoming>| async move {
-        Ok::<_, Infallible>(match console.filter(|_| Console::serves(request.uri().path())) {
-            Some(console) => answer_for_console(console, request, phase, slot).await,
-            None => {
+        Ok::<_, Infallible>(match (pages, Console::serves(request.uri().path())) {
+            (Pages::Served(console), true) => answer_for_console(console, request, phase, slot).await,
+            (Pages::Moved(port), true) => {
+                let message = format!("the console is served only over HTTPS, on port {port}\n");
+                text(StatusCode::FORBIDDEN, message).map(Body::new)
+            }
+            _ => {
                 let _protection = slot.protect();
                 answer(request.method(), request.uri(), phase).await.map(Body::new)
             }
         })
     };
-    // The console's live tail sends small writes, which Nagle's algorithm would delay.
-    let _ = stream.set_nodelay(true);
     let connection = hyper::server::conn::http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(CONNECTION_TIMEOUT)

@@ -57,7 +57,7 @@ pub fn read_from(named_file: Option<&Path>, overrides: &[String]) -> anyhow::Res
         properties.insert(name, value);
     }
     let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    providers::resolve(&mut properties)?;
+    providers::resolve_and_follow(&mut properties)?;
     let variables = variables().collect();
     let variables = bitnami::Variables(&variables);
     warnings.extend(bitnami::tls::fill_in(&mut properties, &variables)?);

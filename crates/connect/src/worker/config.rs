@@ -94,7 +94,7 @@ impl WorkerConfig {
             ("standalone", STANDALONE_SETTINGS)
         };
         let settings = [SETTINGS, of_mode, rest_config::SETTINGS].concat();
-        let values = providers.resolve(properties, Origin::File)?.0.with_defaults(&settings)?;
+        let values = providers.resolve_and_follow(properties)?.with_defaults(&settings)?;
         for name in values.undeclared(&settings, &PREFIXES.map(str::to_owned)).filter(|name| !clients::is_shared(name))
         {
             tracing::warn!("{name} is not a setting of the {mode} worker, and has no effect");

@@ -1,6 +1,7 @@
 //! The server's side of TLS, for one listener.
 
 use std::fmt;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,11 +17,11 @@ use super::reload::{Reloading, Stores};
 use super::settings::{Settings, value};
 use super::verifier::ClientVerifier;
 use super::{
-    CertificateInfo, ConfigError, HandshakeError, Lookup, NoMatchingRule, ServerStream, certificate, host_name,
+    CertificateInfo, ConfigError, HandshakeError, Lookup, Names, NoMatchingRule, ServerStream, certificate, host_name,
 };
-use crate::Principal;
+use crate::{AUDIT, Principal};
 
-const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+const HTTPS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Accepts TLS connections. Clones share their certificates.
 #[derive(Clone)]
@@ -89,6 +90,28 @@ impl Acceptor {
         self.respond(Hello::read(stream).await?, ()).await
     }
 
+    /// The handshake of an HTTPS server, within ten seconds. A refusal goes to the audit log under the name `api`. If the
+    /// server `has_login`, the principal is anonymous.
+    pub async fn accept_https<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        stream: S,
+        peer: SocketAddr,
+        api: &str,
+        has_login: bool,
+    ) -> Option<(ServerStream<S>, Principal)> {
+        let reason = match tokio::time::timeout(HTTPS_HANDSHAKE_TIMEOUT, Box::pin(self.accept(stream))).await.ok()? {
+            Ok(accepted) if has_login => return Some((accepted.stream, Principal::anonymous())),
+            Ok(accepted) => match accepted.principal {
+                Ok(principal) => return Some((accepted.stream, principal)),
+                Err(error) => error.to_string(),
+            },
+            Err(HandshakeError::Refused(reason)) => reason,
+            Err(HandshakeError::Io(_)) => return None,
+        };
+        tracing::info!(target: AUDIT, %peer, api, reason, "TLS connection refused");
+        None
+    }
+
     /// Completes a handshake. `permit` is dropped after the signature, before any wait for the client.
     pub async fn respond<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
@@ -109,10 +132,13 @@ impl Acceptor {
     /// Checks the store files every second, and never returns. A bad file is logged and changes nothing. Established
     /// connections keep the certificate that they began with.
     pub async fn watch(self) {
-        loop {
-            tokio::time::sleep(WATCH_INTERVAL).await;
-            self.config.refresh().await;
-        }
+        self.config.watch().await;
+    }
+
+    /// Why the stores' present content is not in use, if it is not.
+    #[must_use]
+    pub fn reload_failure(&self) -> Option<ConfigError> {
+        self.config.failure()
     }
 
     /// One step of [`Self::watch`], without the logging. Returns whether changed files were loaded. Blocks on the disk.
@@ -139,6 +165,13 @@ impl Acceptor {
     #[must_use]
     pub fn subject(&self) -> String {
         self.config.current().stores.own().map(|own| own.subject.clone()).unwrap_or_default()
+    }
+
+    /// The names in the listener's current certificate.
+    #[must_use]
+    pub fn names(&self) -> Names {
+        let current = self.config.current();
+        current.stores.identity.as_ref().and_then(|identity| Names::of(identity.cert.first()?)).unwrap_or_default()
     }
 
     /// The certificates in use with their expiry times: the listener's own, its issuers, then the trusted ones.

@@ -68,6 +68,23 @@ impl Connector {
         Ok(TlsConnector::from(self.client_config()).with_alpn(protocols).connect(name, stream).await?)
     }
 
+    /// Checks the stores every second even while no connection is opened, and never returns.
+    pub async fn watch(self) {
+        self.config.watch().await;
+    }
+
+    /// Why the stores' present content is not in use, if it is not.
+    #[must_use]
+    pub fn reload_failure(&self) -> Option<ConfigError> {
+        self.config.failure()
+    }
+
+    /// How many times changed stores have been loaded.
+    #[must_use]
+    pub fn reloads(&self) -> u64 {
+        self.config.current().reloads
+    }
+
     /// The current configuration, for libraries that run the handshake themselves.
     #[must_use]
     pub fn client_config(&self) -> Arc<ClientConfig> {

@@ -1,8 +1,9 @@
-//! A rustls configuration that follows its store files.
+//! A rustls configuration that follows its store files, and the config providers of its PEM text.
 //!
 //! Files are compared by content. That needs no timestamps, and follows the symbolic links that Kubernetes swaps.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -11,9 +12,11 @@ use vltava_host::{clock, fs};
 
 use super::settings::{Settings, Source};
 use super::trust::Trust;
-use super::{CertificateInfo, ConfigError, StoreKind, store};
+use super::{CertificateInfo, ConfigError, StoreKind, provided, store};
 
 const MAX_STORE_BYTES: u64 = 16 << 20;
+
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The decoded stores.
 pub(super) struct Stores {
@@ -27,6 +30,8 @@ pub(super) struct Stores {
 pub(super) struct Loaded<C> {
     pub config: Arc<C>,
     pub stores: Stores,
+    /// The number of earlier versions.
+    pub reloads: u64,
 }
 
 type Configure<C> = Box<dyn Fn(&Settings, &Stores) -> Result<C, ConfigError> + Send + Sync>;
@@ -37,17 +42,28 @@ pub(super) struct Reloading<C> {
     current: ArcSwap<Loaded<C>>,
     /// The last outcome of reading the files, so that each bad version is reported once.
     last_read: Mutex<Result<Contents, ConfigError>>,
+    /// Why that version is not in use. It has its own lock, which is not held while the disk is read.
+    failure: Mutex<Option<ConfigError>>,
 }
 
 impl<C: Send + Sync + 'static> Reloading<C> {
     pub fn load(settings: Settings, configure: Configure<C>) -> Result<Arc<Self>, ConfigError> {
-        let contents = Contents::read(&settings)?;
+        // A provider's file may have been removed since the process read its settings.
+        let contents =
+            Contents::read(&settings, |text| Ok(provided::current(text).unwrap_or_else(|_| text.to_owned())))?;
         let stores = contents.decode(&settings)?;
         if let Some(expired) = stores.expired() {
             tracing::warn!("{expired}; peers will refuse it");
         }
-        let current = ArcSwap::from_pointee(Loaded { config: Arc::new(configure(&settings, &stores)?), stores });
-        Ok(Arc::new(Self { settings, configure, current, last_read: Mutex::new(Ok(contents)) }))
+        let current =
+            ArcSwap::from_pointee(Loaded { config: Arc::new(configure(&settings, &stores)?), stores, reloads: 0 });
+        Ok(Arc::new(Self {
+            settings,
+            configure,
+            current,
+            last_read: Mutex::new(Ok(contents)),
+            failure: Mutex::default(),
+        }))
     }
 
     pub fn current(&self) -> Arc<Loaded<C>> {
@@ -62,26 +78,44 @@ impl<C: Send + Sync + 'static> Reloading<C> {
     /// With `force`, files that have not changed since the last attempt are loaded too.
     pub fn read_files(&self, force: bool) -> Result<bool, ConfigError> {
         let mut last_read = self.last_read.lock();
-        let read = Contents::read(&self.settings);
+        let read = Contents::read(&self.settings, provided::current);
         if read == *last_read && !force {
             return Ok(false);
         }
         *last_read = read;
-        let stores = last_read.as_ref().map_err(Clone::clone)?.decode(&self.settings)?;
+        let outcome = last_read.as_ref().map_err(Clone::clone).and_then(|contents| self.replace(contents));
+        *self.failure.lock() = outcome.clone().err();
+        outcome.map(|()| true)
+    }
+
+    pub fn failure(&self) -> Option<ConfigError> {
+        self.failure.lock().clone()
+    }
+
+    fn replace(&self, contents: &Contents) -> Result<(), ConfigError> {
+        let stores = contents.decode(&self.settings)?;
         if let Some(expired) = stores.expired()
             && self.current().stores.expired().is_none()
         {
             return Err(expired);
         }
         let config = Arc::new((self.configure)(&self.settings, &stores)?);
-        self.current.store(Arc::new(Loaded { config, stores }));
-        Ok(true)
+        self.current.store(Arc::new(Loaded { config, stores, reloads: self.current().reloads + 1 }));
+        Ok(())
+    }
+
+    /// Never returns.
+    pub async fn watch(self: &Arc<Self>) {
+        loop {
+            tokio::time::sleep(WATCH_INTERVAL).await;
+            self.refresh().await;
+        }
     }
 
     /// Reloads off the runtime's threads, and logs the outcome.
     pub async fn refresh(self: &Arc<Self>) {
         let sources = [&self.settings.key_store, &self.settings.trust_store];
-        if !sources.iter().any(|source| matches!(source, Some(Source::File { .. }))) {
+        if !sources.into_iter().flatten().any(Source::can_change) {
             return;
         }
         let this = Arc::clone(self);
@@ -108,6 +142,9 @@ impl Stores {
     }
 }
 
+/// From the value of a setting to its PEM text.
+type ReadInline = fn(&str) -> Result<String, String>;
+
 #[derive(PartialEq)]
 struct Contents {
     key_store: Vec<u8>,
@@ -115,8 +152,11 @@ struct Contents {
 }
 
 impl Contents {
-    fn read(settings: &Settings) -> Result<Self, ConfigError> {
-        Ok(Self { key_store: read(settings.key_store.as_ref())?, trust_store: read(settings.trust_store.as_ref())? })
+    fn read(settings: &Settings, inline: ReadInline) -> Result<Self, ConfigError> {
+        Ok(Self {
+            key_store: read(settings.key_store.as_ref(), inline)?,
+            trust_store: read(settings.trust_store.as_ref(), inline)?,
+        })
     }
 
     fn decode(&self, settings: &Settings) -> Result<Stores, ConfigError> {
@@ -140,10 +180,13 @@ impl Contents {
     }
 }
 
-fn read(source: Option<&Source>) -> Result<Vec<u8>, ConfigError> {
+fn read(source: Option<&Source>, inline: ReadInline) -> Result<Vec<u8>, ConfigError> {
     match source {
         None => Ok(Vec::new()),
-        Some(Source::Inline { pem, .. }) => Ok(pem.clone().into_bytes()),
+        Some(source @ Source::Inline { parts, .. }) => {
+            let texts: Result<Vec<_>, _> = parts.iter().map(|part| inline(part)).collect();
+            Ok(texts.map_err(|cause| source.error(cause))?.join("\n").into_bytes())
+        }
         Some(source @ Source::File { path, .. }) => {
             let metadata = fs::metadata(path).map_err(|error| source.error(error))?;
             if !metadata.is_file() || metadata.len() > MAX_STORE_BYTES {

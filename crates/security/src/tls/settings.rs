@@ -7,7 +7,7 @@ use rustls::crypto::{CryptoProvider, ring};
 use rustls::version::{TLS12, TLS13};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 
-use super::{ConfigError, Lookup};
+use super::{ConfigError, Lookup, provided};
 
 /// The `ssl.*` settings of a Kafka client. The store types are unused because the content decides the format, and the
 /// algorithms because they name parts of the JVM.
@@ -46,15 +46,22 @@ pub(super) struct Settings {
 
 /// Where a store comes from, with the setting that says so.
 pub(super) enum Source {
-    File { setting: &'static str, path: PathBuf },
-    Inline { setting: &'static str, pem: String },
+    File {
+        setting: &'static str,
+        path: PathBuf,
+    },
+    /// The values of one or two settings.
+    Inline {
+        setting: &'static str,
+        parts: Vec<String>,
+    },
 }
 
 impl Settings {
     pub fn read(lookup: Lookup<'_>) -> Result<Self, ConfigError> {
         refuse_java_extensions(lookup)?;
         let inline_key = match (value(lookup, "ssl.keystore.key"), value(lookup, "ssl.keystore.certificate.chain")) {
-            (Some(key), Some(chain)) => Some(format!("{key}\n{chain}")),
+            (Some(key), Some(chain)) => Some(vec![key, chain]),
             (None, None) => None,
             _ => {
                 return Err(ConfigError(
@@ -62,7 +69,7 @@ impl Settings {
                 ));
             }
         };
-        let inline_trust = value(lookup, "ssl.truststore.certificates");
+        let inline_trust = value(lookup, "ssl.truststore.certificates").map(|pem| vec![pem]);
         let mut versions = versions(lookup)?;
         let mut cipher_suites = cipher_suites(lookup)?;
         cipher_suites.retain(|suite| versions.contains(&suite.version()));
@@ -89,7 +96,7 @@ impl Source {
         lookup: Lookup<'_>,
         file_setting: &'static str,
         inline_setting: &'static str,
-        inline: Option<String>,
+        inline: Option<Vec<String>>,
     ) -> Result<Option<Self>, ConfigError> {
         match (value(lookup, file_setting), inline) {
             (Some(_), Some(_)) => {
@@ -99,8 +106,15 @@ impl Source {
                 Err(ConfigError(format!("{file_setting} takes a path; PEM text belongs in {inline_setting}")))
             }
             (Some(path), None) => Ok(Some(Self::File { setting: file_setting, path: path.into() })),
-            (None, Some(pem)) => Ok(Some(Self::Inline { setting: inline_setting, pem })),
+            (None, Some(parts)) => Ok(Some(Self::Inline { setting: inline_setting, parts })),
             (None, None) => Ok(None),
+        }
+    }
+
+    pub fn can_change(&self) -> bool {
+        match self {
+            Self::File { .. } => true,
+            Self::Inline { parts, .. } => parts.iter().any(|part| provided::has_provider(part)),
         }
     }
 

@@ -234,3 +234,37 @@ async fn changed_files_are_loaded_and_bad_ones_change_nothing() {
     assert_eq!(listed, [(StoreKind::KeyStore, "CN=second"), (StoreKind::TrustStore, "CN=authority")]);
     assert_eq!((certificates[0].expires_at.0 - vltava_host::clock::now().0 + 3_600_000) / 86_400_000, 3650);
 }
+
+#[tokio::test]
+async fn provided_pem_follows_a_new_authority_and_a_mismatched_pair_changes_nothing() {
+    const SETTINGS: [&str; 3] = ["ssl.keystore.key", "ssl.keystore.certificate.chain", "ssl.truststore.certificates"];
+    let directory = tempfile::tempdir().unwrap();
+    let publish = |fixture: &Fixture, count| {
+        let texts = [&fixture.server.key_pem, &fixture.server.certificate_pem, &fixture.trusted];
+        for (name, text) in SETTINGS.iter().zip(texts).take(count) {
+            fs::write(directory.path().join(name), text).unwrap();
+        }
+    };
+    let (old, new) = (Fixture::new(), Fixture::new());
+    publish(&old, 3);
+    let values = SETTINGS.map(|name| {
+        let path = directory.path().join(name);
+        let read = move || fs::read_to_string(&path).map_err(|error| error.to_string());
+        follow_provider(name, "${reference}", read().unwrap(), read)
+    });
+    let pairs: Vec<_> = SETTINGS.into_iter().zip(values.iter().map(String::as_str)).collect();
+    let (acceptor, connector) = (old.acceptor(&pairs), old.connector(&pairs));
+
+    publish(&new, 1);
+    assert_contains(acceptor.reload().unwrap_err(), "does not belong to the certificate");
+    assert_eq!(check(&acceptor, &connector, "localhost").await, "User:ANONYMOUS");
+    assert!(acceptor.reload_failure().is_some() && connector.reload_failure().is_some());
+
+    publish(&new, 3);
+    assert_eq!((acceptor.reload(), acceptor.reload_failure()), (Ok(true), None));
+    for connector in [&connector, &new.connector(&[]), &old.connector(&pairs)] {
+        assert_eq!(check(&acceptor, connector, "localhost").await, "User:ANONYMOUS");
+    }
+    assert_eq!(connector.reloads(), 1);
+    assert_eq!(Vec::from_iter(acceptor.names().alternatives), ["DNS:localhost", "IP:::1"]);
+}

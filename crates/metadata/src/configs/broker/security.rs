@@ -211,6 +211,9 @@ pub(super) const TABLE: &[ConfigDef] = &[
     unset_string("super.users", Low)
         .honoured()
         .doc("The principals that ACLs do not restrict, separated by semicolons."),
+    string("vltava.console.https.listener", "", Medium)
+        .honoured()
+        .doc("Where the console is served over HTTPS, as host:port. It then leaves vltava.http.listener."),
     unset_list("vltava.node.listener.names", Low)
         .honoured()
         .doc("More listeners that serve other nodes, for moving them to a new one. The first is the one in use."),

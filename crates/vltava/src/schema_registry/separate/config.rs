@@ -44,7 +44,7 @@ pub struct Config {
 
 impl Config {
     pub fn new(mut properties: BTreeMap<String, String>) -> anyhow::Result<Self> {
-        vltava_cli::providers::resolve(&mut properties)?;
+        vltava_cli::providers::resolve_and_follow(&mut properties)?;
         properties.retain(|name, value| {
             // An empty algorithm turns the check of the host name off.
             (!value.trim().is_empty() || name.ends_with("identification.algorithm"))
