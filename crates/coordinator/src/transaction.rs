@@ -4,6 +4,7 @@
 //! replicated, and so do the markers of a transaction. A request that arrives while markers are outstanding is held
 //! until they are written, which spares the client the back-off after CONCURRENT_TRANSACTIONS.
 
+mod aborts;
 mod events;
 mod filter;
 pub mod record;
@@ -16,11 +17,13 @@ use std::ops::Bound;
 
 use vltava_protocol::make;
 use vltava_protocol::messages::list_transactions_response::TransactionState as ListedTransaction;
+use vltava_types::event::Event;
 use vltava_types::{EndTxnMarker, ErrorCode, LeaderEpoch, ProducerId, TimestampMs, mutation};
 
 use crate::records::{MAX_STRING_LENGTH, RecordError};
 use crate::timers::Timers;
 use crate::{Coordinator, Decision, LogRecord, Now, Outcome, Reply, Token, client_error_of_failed_append};
+use aborts::{Abort, AbortCause};
 pub use events::{PreparedTransaction, TransactionEvent, TransactionRequest, TransactionResponse};
 pub use filter::TransactionFilter;
 pub use record::{Partitions, TransactionMetadata, TransactionState};
@@ -69,6 +72,8 @@ pub struct TransactionCoordinator {
     /// The last id that the current expiration check has examined.
     last_examined: Option<String>,
     deletion_time: Option<TimestampMs>,
+    /// The replicated aborts that the shell has not reported yet.
+    aborts: Vec<Abort>,
 }
 
 /// The action to take once a decision is replicated.
@@ -77,6 +82,8 @@ pub struct TransactionCompletion {
     replies: Vec<Reply<TransactionResponse>>,
     /// The transactional id, if the decision prepared a commit or an abort.
     prepared: Option<String>,
+    /// Set if the producer has not asked for that abort.
+    abort: Option<Box<Abort>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -134,7 +141,7 @@ impl Coordinator for TransactionCoordinator {
     }
 
     fn complete(&mut self, completion: Self::Completion, result: Result<(), ErrorCode>, _: Now) -> Decision<Self> {
-        let TransactionCompletion { mut replies, prepared } = completion;
+        let TransactionCompletion { mut replies, prepared, abort } = completion;
         // If the append failed, the id is not prepared, or is still prepared for its previous transaction.
         let prepared = prepared.filter(|id| {
             self.transactions.get(id).is_some_and(|metadata| metadata.state.is_prepared())
@@ -143,10 +150,12 @@ impl Coordinator for TransactionCoordinator {
         if let Err(error) = result {
             replies.iter_mut().for_each(|reply| reply.outcome = Err(client_error_of_failed_append(error)));
             // A record that is in the log may yet be replicated, and then its markers are due.
-            let completion = prepared.clone().map(|id| TransactionCompletion { replies: vec![], prepared: Some(id) });
+            let completion =
+                prepared.clone().map(|id| TransactionCompletion { replies: vec![], prepared: Some(id), abort });
             return Decision { replies, completion, key: prepared, ..Decision::nothing() };
         }
         if let Some(id) = prepared {
+            self.aborts.extend(abort.map(|abort| *abort));
             self.queue_markers(id);
             replies.extend(self.hand_over());
         }
@@ -180,6 +189,10 @@ impl Coordinator for TransactionCoordinator {
         })
     }
 
+    fn take_events(&mut self) -> Vec<Event> {
+        self.aborts.drain(..).map(Event::from).collect()
+    }
+
     fn unload(&mut self) -> Vec<Reply<TransactionResponse>> {
         let mut replies = refuse(std::mem::take(&mut self.held).into_values().flatten(), ErrorCode::NotCoordinator);
         replies.extend(self.taker.take().map(|token| Reply { token, outcome: Err(ErrorCode::NotCoordinator) }));
@@ -203,6 +216,7 @@ impl TransactionCoordinator {
             taker: None,
             last_examined: None,
             deletion_time: None,
+            aborts: Vec::new(),
         }
     }
 
@@ -216,7 +230,7 @@ impl TransactionCoordinator {
         now: Now,
     ) -> Decision<Self> {
         let mut records: Vec<_> = written.iter().map(|metadata| record::encode(&id, Some(metadata))).collect();
-        let mut replies = Vec::new();
+        let (mut replies, mut abort) = (Vec::new(), None);
         for (token, request) in requests {
             let current = written.as_ref().or_else(|| self.transactions.get(&id));
             let was_ongoing = current.is_some_and(|current| current.state == TransactionState::Ongoing);
@@ -228,6 +242,11 @@ impl TransactionCoordinator {
                 }
             };
             if let Some(next) = next {
+                let is_new_producer = matches!(request, TransactionRequest::Init { expected: None, .. });
+                if let Some(open) = current.filter(|_| was_ongoing && is_new_producer) {
+                    let (transactional_id, transaction) = (id.clone(), open.clone());
+                    abort = Some(Box::new(Abort { transactional_id, transaction, cause: AbortCause::NewProducer }));
+                }
                 if next.state == TransactionState::Ongoing && !was_ongoing {
                     self.timers.schedule(Timer::TransactionTimeout(id.clone()), timeout_deadline_ms(&next, now));
                 }
@@ -240,7 +259,7 @@ impl TransactionCoordinator {
             }
         }
         let prepared = written.is_some_and(|written| written.state.is_prepared()).then(|| id.clone());
-        let completion = Some(TransactionCompletion { replies, prepared });
+        let completion = Some(TransactionCompletion { replies, prepared, abort });
         Decision { records, completion, key: Some(id), ..Decision::nothing() }
     }
 
@@ -311,8 +330,11 @@ impl TransactionCoordinator {
         let ongoing = self.transactions.get(&id).filter(|metadata| metadata.state == TransactionState::Ongoing);
         let Some(ongoing) = ongoing.filter(|_| !mutation::is_off("txn-timeout")) else { return Decision::nothing() };
         let fenced = ongoing.fenced(now.wall_clock);
+        let abort = Abort { transactional_id: id.clone(), transaction: ongoing.clone(), cause: AbortCause::Timeout };
         self.timers.schedule(Timer::TransactionTimeout(id.clone()), now.monotonic_ms + ABORT_RETRY_MS);
-        self.advance(id, Some(fenced), vec![], now)
+        let mut decision = self.advance(id, Some(fenced), vec![], now);
+        decision.completion.as_mut().expect("advancing waits for replication").abort = Some(Box::new(abort));
+        decision
     }
 
     /// One round. The next is due at once unless this one reaches the last id.

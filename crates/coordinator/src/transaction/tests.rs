@@ -1,5 +1,6 @@
 //! A coordinator on a log in memory, driven by scripts.
 
+mod aborts;
 mod properties;
 mod records;
 mod rounds;
