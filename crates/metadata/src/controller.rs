@@ -13,6 +13,7 @@ mod client_metrics;
 mod configs;
 mod draft;
 mod elections;
+mod explanation;
 mod features;
 mod full_disks;
 mod growth;
@@ -32,9 +33,9 @@ mod sessions;
 mod topics;
 mod voters;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use vltava_types::{BrokerId, IncarnationId};
+use vltava_types::{BrokerId, IncarnationId, TopicPartition};
 
 use crate::image::ClusterImage;
 use crate::record::MetadataRecord;
@@ -50,6 +51,7 @@ pub use configs::{check_config, check_record_limit_enabled, check_topic_operatio
 pub use elections::log_evidence::{LogEvidence, LogHistory};
 pub use elections::waits::{ElectionWait, LogVerdict, ReplicaVerdict, WaitReason};
 pub use elections::{unclean_elections, unclean_leaders};
+pub use explanation::Trigger;
 pub use full_disks::{FullReplica, FullReplicas};
 pub use requests::{
     AlterConfigs, AlterPartition, AlterPartitions, AlteredPartition, AlteredPartitions, ControllerRequest,
@@ -126,6 +128,8 @@ pub struct Controller {
     sessions: Sessions,
     handovers: Handovers,
     planned_elections: PlannedElections,
+    /// The planned elections that a client has asked for. Only [`Controller::explain`] uses them.
+    requested_elections: BTreeSet<TopicPartition>,
     quorum: BTreeMap<BrokerId, QuorumMember>,
     last_running_ms: Option<i64>,
     next_balancing_ms: Option<i64>,
@@ -143,6 +147,7 @@ impl Controller {
             sessions: Sessions::default(),
             handovers: Handovers::default(),
             planned_elections: PlannedElections::default(),
+            requested_elections: BTreeSet::new(),
             quorum: BTreeMap::new(),
             last_running_ms: None,
             next_balancing_ms: None,
@@ -166,6 +171,7 @@ impl Controller {
         self.next_balancing_ms = None;
         self.next_growth_ms = None;
         self.planned_elections = PlannedElections::default();
+        self.requested_elections.clear();
         self.balancing = Balancing::new(image, now_ms);
         // By then, heartbeats have reported which logs are offline.
         self.next_retry_ms = Some(now_ms.saturating_add(elections::RETRY_INTERVAL_MS));

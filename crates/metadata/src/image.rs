@@ -554,7 +554,7 @@ impl PartitionImage {
         self.replicas.iter().filter(is_filled).count()
     }
 
-    fn apply(&mut self, change: &PartitionChange) {
+    pub(crate) fn apply(&mut self, change: &PartitionChange) {
         fn set<T: Clone>(field: &mut T, change: Option<&T>) {
             if let Some(value) = change {
                 field.clone_from(value);

@@ -12,6 +12,7 @@ pub mod controller;
 pub mod delays;
 mod elections;
 mod error;
+pub mod events;
 pub mod features;
 mod image;
 pub mod lineage;

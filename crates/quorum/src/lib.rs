@@ -25,6 +25,7 @@
 //! Both times stretch while heartbeats keep arriving late (ADR 24).
 
 mod controller;
+mod events;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod handle;

@@ -28,12 +28,14 @@ use std::time::Duration;
 use openraft::{ChangeMembers, Instant as _, ServerState};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
+use vltava_host::events::emit;
 use vltava_metadata::controller::QuorumMember;
 use vltava_metadata::features::CONTROLLER_VERSION;
 use vltava_metadata::{ClusterImage, MetadataRecord};
 use vltava_peer::raft::JoinResponse;
 use vltava_types::BrokerId;
 
+use crate::events::QuorumEvent;
 use crate::raft::metrics::current;
 use crate::raft::types::{Member, RaftMetrics, broker_id};
 use crate::store::state_machine::Raft;
@@ -345,9 +347,11 @@ async fn change_voters(identity: &Identity, raft: &Raft, image: &ClusterImage) {
         }
         VoterChange::Demote(id) => raft.change_membership(ChangeMembers::RemoveVoters([id].into()), true).await,
     };
-    match changed {
-        Ok(_) => tracing::info!(?change, "the voters have changed"),
-        Err(error) => tracing::info!(?change, %error, "the voters cannot be changed yet"),
+    match (changed, change) {
+        (Ok(_), VoterChange::Promote(id)) => emit(QuorumEvent::VoterAdded(id)),
+        (Ok(_), VoterChange::Demote(id)) => emit(QuorumEvent::VoterRemoved(id)),
+        (Ok(_), VoterChange::Complete) => tracing::info!(?change, "the voters have changed"),
+        (Err(error), _) => tracing::info!(?change, %error, "the voters cannot be changed yet"),
     }
 }
 

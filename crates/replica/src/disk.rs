@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use vltava_host::events::emit;
 use vltava_protocol::batch::Origin;
 use vltava_storage::{Flusher, LogDir, StorageError};
 use vltava_types::TopicPartition;
@@ -19,6 +20,7 @@ use vltava_types::TopicPartition;
 use crate::cold_reads::ColdReads;
 #[allow(deprecated)]
 pub use crate::compat::Room;
+use crate::events::LogDirEvent;
 pub(crate) use cleaner_space::CleanerSpace;
 
 /// A disk is [short of space](FreeSpace::is_short) if it is this full, and has less than this many bytes beyond its
@@ -68,6 +70,7 @@ impl Disk {
                 name: "has-own-check",
                 log_dir = %self.log_dir.path().display(), %error, "log directory failed"
             );
+            emit(LogDirEvent::Failed(error).at(&self.log_dir));
             self.log_dir.journal().save_if_volume_failed(error);
             self.log_dir.mark_failed();
             self.failure.notify_one();
@@ -92,6 +95,7 @@ impl Disk {
         if self.room.is_full.swap(is_full, Ordering::AcqRel) == is_full {
             return;
         }
+        emit(if is_full { LogDirEvent::Full } else { LogDirEvent::HasSpace }.at(&self.log_dir));
         let (log_dir, reserve_bytes) = (self.log_dir.path().display(), self.room.reserve_bytes);
         if is_full {
             tracing::warn!(

@@ -12,6 +12,7 @@ pub mod coordinator_log;
 pub mod copied_batches;
 mod dirty_set;
 pub mod disk;
+mod events;
 mod follower_links;
 mod isr;
 mod lost_leaders;

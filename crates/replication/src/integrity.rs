@@ -12,5 +12,5 @@ mod replica;
 mod startup;
 
 pub use discard::{Discard, DiscardPolicy};
-pub use replica::{History, LastRun, LogView, Loss, ReplicaIntegrity};
+pub use replica::{History, LastRun, LogView, Loss, RemovedLog, ReplicaIntegrity};
 pub use startup::{Cause, DirectoryFacts, LogFacts, Verdict};

@@ -23,6 +23,7 @@
 
 mod impaired;
 mod lost_start;
+mod removals;
 mod succession;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,6 +34,7 @@ use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, Offset, Partit
 pub use self::impaired::required_without_slow_replica;
 pub use self::lost_start::FirstRecords;
 use self::lost_start::LostStart;
+pub use self::removals::{FollowerRemoval, RemovalCause};
 pub use self::succession::Succession;
 use crate::epoch_cache::{EpochCache, EpochEndOffset};
 use crate::fencing::{FencingError, check_leader_epoch};
@@ -273,6 +275,8 @@ pub struct LeaderState {
     /// The pending ISR change; there is at most one. It stays pending until an image has a newer partition epoch or the
     /// controller definitely rejects it.
     proposed: Option<IsrProposal>,
+    /// The followers that the last proposal has removed for a fault.
+    removals: Vec<FollowerRemoval>,
     brokers: BTreeMap<BrokerId, BrokerStatus>,
     /// All replicas except this one.
     followers: BTreeMap<BrokerId, FollowerProgress>,
@@ -336,6 +340,7 @@ impl LeaderState {
             offsets,
             isr: assignment.isr.iter().copied().collect(),
             proposed: None,
+            removals: Vec::new(),
             brokers,
             followers: BTreeMap::new(),
             lost_start: None,
@@ -929,12 +934,13 @@ impl LeaderState {
             return vec![];
         }
         let staying = self.isr.iter().copied().filter(stays).collect();
-        self.propose(staying)
+        self.propose_without_followers(staying, RemovalCause::Lagging, now_ms)
     }
 
     fn propose(&mut self, isr: BTreeSet<BrokerId>) -> Vec<LeaderAction> {
         let proposal = self.proposal(&isr);
         self.proposed = Some(proposal.clone());
+        self.removals.clear();
         vec![LeaderAction::ProposeIsr(proposal)]
     }
 

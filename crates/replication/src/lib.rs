@@ -38,9 +38,9 @@ pub use follower::{FollowerAction, FollowerState, LeaderMessageError};
 pub use integrity::{Discard, DiscardPolicy};
 pub use isolated::{IsolatedBroker, Liveness, LivenessProbe, MAX_PROBE_AGE_MS};
 pub use leader::{
-    AckState, BrokerStatus, Departure, Durability, FetchPosition, FirstRecords, FollowerError, FollowerSubscription,
-    IsrProposal, IsrRejection, LeaderAction, LeaderState, LogOffsets, OffsetNotAvailable, PartitionAssignment,
-    ReplicationConfig, Succession, fetch_position, required_without_slow_replica,
+    AckState, BrokerStatus, Departure, Durability, FetchPosition, FirstRecords, FollowerError, FollowerRemoval,
+    FollowerSubscription, IsrProposal, IsrRejection, LeaderAction, LeaderState, LogOffsets, OffsetNotAvailable,
+    PartitionAssignment, RemovalCause, ReplicationConfig, Succession, fetch_position, required_without_slow_replica,
 };
 pub use min_isr::NotEnoughReplicas;
 pub use producer_states::{

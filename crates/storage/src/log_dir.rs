@@ -22,7 +22,7 @@ use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use vltava_host::fs;
@@ -86,6 +86,8 @@ pub struct LogDir {
     is_other_history_unwritten: AtomicBool,
     /// Whether the flushed marker exists now. Held while it is removed.
     has_flushed_marker: Mutex<bool>,
+    /// See [`LogDir::take_new_set_aside`].
+    new_set_aside: AtomicU64,
     progress: LoadProgress,
     /// Partitions that were being moved here when the last run ended.
     interrupted_moves: Mutex<Vec<PartitionName>>,
@@ -137,6 +139,7 @@ impl LogDir {
             start_id,
             incomplete_marks,
             is_other_history_unwritten: AtomicBool::new(false),
+            new_set_aside: AtomicU64::new(0),
             has_flushed_marker: Mutex::default(),
             meta_properties: Mutex::new(read_meta_properties(path)?),
             changing_features: Mutex::default(),
@@ -263,6 +266,16 @@ impl LogDir {
         let mut removal = self.begin_removal([])?;
         let renamed = removal.set_aside_directory(directory, reason)?;
         removal.finish().map(|()| renamed)
+    }
+
+    /// How many logs or ranges of records this directory may have set aside since the last call.
+    pub fn take_new_set_aside(&self) -> u64 {
+        self.new_set_aside.swap(0, Ordering::AcqRel)
+    }
+
+    /// Call it after a failure too, which may leave an item.
+    fn on_set_aside(&self) {
+        self.new_set_aside.fetch_add(1, Ordering::AcqRel);
     }
 
     /// Renames the log's directory to `<topic>-<partition>.<uuid>-delete` and removes its checkpoints, durably.

@@ -13,6 +13,7 @@ use super::draft::{Draft, error};
 use super::{Controller, ControllerError, Decision, RegisterBroker};
 use crate::balancer::Vacancy;
 use crate::elections::ElectionState;
+use crate::events::Start;
 use crate::image::{BrokerImage, ClusterImage};
 use crate::record::{BrokerRegistration, MetadataRecord};
 use crate::recovery;
@@ -59,14 +60,10 @@ impl Controller {
         if is_broker(&draft.image) && !is_broker(image) && !image.topics.is_empty() {
             set_vacancy(&mut draft, request.broker_id, Some(Vacancy::Joining));
         }
-        match existing {
-            Some(existing) if has_lost_all_directories(existing, request) => {
-                handle_lost_directories(&mut draft, existing.broker_id)
-            }
-            Some(existing)
-                if request.previous_broker_epoch == existing.broker_epoch && has_all_directories(existing, request) => {
-            }
-            _ => {
+        match existing.map_or(Start::First, |existing| start_of(existing, request)) {
+            Start::NewDirectories => handle_lost_directories(&mut draft, request.broker_id),
+            Start::Clean => {}
+            Start::First | Start::Unclean | Start::MissingDirectory => {
                 let is_damaged = existing.is_some_and(|existing| !has_disks_of_last_run(existing, request));
                 handle_unclean_shutdown(&mut draft, request.broker_id, is_damaged);
             }
@@ -268,6 +265,19 @@ fn hosted(
 ) -> Vec<TopicPartition> {
     let hosted = draft.image.partitions_hosted_by(broker_id);
     hosted.filter(|(_, image)| condition(image)).map(|(partition, _)| partition).collect()
+}
+
+/// How a broker with an earlier registration has started.
+pub(super) fn start_of(existing: &BrokerRegistration, request: &RegisterBroker) -> Start {
+    if has_lost_all_directories(existing, request) {
+        Start::NewDirectories
+    } else if !has_all_directories(existing, request) {
+        Start::MissingDirectory
+    } else if request.previous_broker_epoch == existing.broker_epoch {
+        Start::Clean
+    } else {
+        Start::Unclean
+    }
 }
 
 fn has_lost_all_directories(existing: &BrokerRegistration, request: &RegisterBroker) -> bool {

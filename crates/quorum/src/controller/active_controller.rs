@@ -20,11 +20,13 @@ use openraft::errors::{ClientWriteError, RaftError};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep};
+use vltava_host::events::emit;
 use vltava_host::{random, task};
 use vltava_metadata::balancer::{BalancerRequest, Plan};
 use vltava_metadata::controller::mirrors::MirrorChange;
 use vltava_metadata::controller::remote::RemoteChange;
-use vltava_metadata::controller::{Controller, ControllerRequest, ControllerResponse, unclean_leaders};
+use vltava_metadata::controller::{Controller, ControllerRequest, ControllerResponse, Trigger, unclean_leaders};
+use vltava_metadata::events::Coalescer;
 use vltava_metadata::{ClusterImage, ElectionState, MetadataRecord, codec};
 use vltava_peer::client::FIRST_CALL_TIMEOUT;
 use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, TopicId};
@@ -33,6 +35,7 @@ use super::balancing::{self, Previews};
 use super::features::{self, PendingUpdate};
 use super::probe::{incarnation_of, is_dead};
 use super::reachability::Reachability;
+use crate::events::QuorumEvent;
 use crate::membership;
 use crate::membership::identity::Identity;
 use crate::raft::entry_size::{self, BATCH_BYTES, MAX_DECISION_BYTES, MAX_ENTRY_BYTES};
@@ -151,6 +154,8 @@ pub(crate) struct Leadership {
     reachability: Reachability,
     previews: Previews,
     status_published_at: Option<Instant>,
+    /// The events of committed decisions that wait for others like them.
+    unreported: Coalescer,
 }
 
 /// The backoff before the leader retries an entry that Raft refused to append.
@@ -187,7 +192,7 @@ impl ActiveController {
             };
             tracing::info!(target: LOG_TARGET, term, "this node is the active controller");
             let resignation = self.lead(term).await;
-            self.leadership = Leadership::default();
+            std::mem::take(&mut self.leadership).unreported.take().into_iter().for_each(emit);
             *self.identity.balancer_status.lock() = None;
             *self.identity.election_waits.lock() = Arc::default();
             tracing::info!(target: LOG_TARGET, term, "this node is no longer the active controller");
@@ -231,7 +236,7 @@ impl ActiveController {
                 Err(resignation) => return resignation,
             };
         }
-        self.begin_sessions(&image);
+        self.begin_sessions(term, &image);
         let mut ticks = ticks();
         let mut role_state = self.role_state.clone();
         let mut are_requests_next = false;
@@ -265,8 +270,10 @@ impl ActiveController {
         }
     }
 
-    fn begin_sessions(&mut self, image: &ClusterImage) {
+    fn begin_sessions(&mut self, term: u64, image: &ClusterImage) {
         let (leader_id, silence) = self.leader_contact.silence();
+        let (node_id, silent_ms) = (self.identity.node_id, silence.as_millis());
+        emit(QuorumEvent::ControllerElected { node_id, term, predecessor: leader_id, silent_ms });
         let metrics = metrics::current(&self.raft);
         let predecessor = leader_id.filter(|id| !membership::is_live(&metrics, *id));
         let predecessor = predecessor.and_then(|id| i32::try_from(id).ok()).map(BrokerId);
@@ -301,7 +308,9 @@ impl ActiveController {
             let ended = self.role_state.wait_for(|role| role.term > term).await.map(drop);
             return Err(ended.map_or(Resignation::Stopped, |()| Resignation::Deposed));
         }
+        self.leadership.unreported.take_due(now_ms).into_iter().for_each(emit);
         let mut records = self.controller.tick(image, now_ms);
+        let explained = self.controller.explain(image, Trigger::Tick, &records);
         balancing::log(image, &records);
         if records.iter().all(|record| !matches!(record, MetadataRecord::Voters { .. })) {
             records.extend(membership::voters_to_record(&self.identity, image));
@@ -314,7 +323,14 @@ impl ActiveController {
             *self.identity.balancer_status.lock() = self.controller.balancer_status(image, now_ms);
             *self.identity.election_waits.lock() = self.controller.election_waits(image).into();
         }
-        self.propose_if_any(term, records).await
+        self.propose_if_any(term, records).await?;
+        self.report(explained);
+        Ok(())
+    }
+
+    /// Reports the events of a decision that has committed.
+    fn report(&mut self, explained: Coalescer) {
+        self.leadership.unreported.on_committed(explained).into_iter().for_each(emit);
     }
 
     /// Keeps the time in which this node was paused or had no majority from counting as silence of the brokers.
@@ -394,6 +410,7 @@ impl ActiveController {
         let mut records = Vec::new();
         // The records of the last decision, if they need entries of their own.
         let mut oversized = Vec::new();
+        let mut explained = Vec::new();
         let mut bytes = 0;
         let mut answers = Vec::with_capacity(batch.len());
         // This many leading responses depend only on committed state.
@@ -422,6 +439,11 @@ impl ActiveController {
                     Some(refusal) => decision.response = refusal,
                     None => oversized = too_many,
                 }
+            }
+            // An oversized decision is the last of its batch.
+            let decided = if oversized.is_empty() { &decision.records } else { &oversized };
+            if !decided.is_empty() {
+                explained.push(self.controller.explain(&scratch, Trigger::Request(&request), decided));
             }
             scratch.replay_all(&decision.records);
             if let Some(broker_id) = duplicate_broker(&request, &decision.response) {
@@ -455,16 +477,17 @@ impl ActiveController {
             response.set_committed_at(committed_at);
             let _ = reply.send(outcome.is_ok().then_some(response));
         }
-        outcome
+        outcome.map(|()| explained.into_iter().for_each(|decision| self.report(decision)))
     }
 
     async fn on_event(&mut self, term: u64, image: &ClusterImage, event: Event) -> Result<(), Resignation> {
         match event {
             Event::SessionReset(broker_id) => self.probe(image, broker_id, true),
             Event::BrokerDown(broker_id, broker_epoch) => {
-                tracing::warn!(target: LOG_TARGET, %broker_id, %broker_epoch, "the broker's process is dead");
                 let records = self.controller.on_broker_down(image, broker_id, broker_epoch);
+                let explained = self.controller.explain(image, Trigger::BrokerDown, &records);
                 self.propose_if_any(term, records).await?;
+                self.report(explained);
             }
             Event::Planned(planned_in, plan) if planned_in == term => self.controller.on_planned(*plan),
             Event::Planned(..) => {}

@@ -12,6 +12,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 use tokio::time::Instant;
+use vltava_metadata::events::Coalescer;
 use vltava_replication::{HeldPromises, IsolatedBroker};
 use vltava_types::{BrokerId, Offset, TopicPartition, mutation};
 
@@ -40,8 +41,8 @@ pub struct PartitionContext {
     pub(crate) unconfirmed_uploads: Mutex<Option<BTreeMap<TopicPartition, Vec<Range<Offset>>>>>,
     /// Notified when a log start offset has changed and must be checkpointed.
     pub log_starts_moved: Notify,
-    /// Records have been set aside since the sweeper last looked.
-    pub(crate) has_new_set_aside: AtomicBool,
+    /// The followers that this broker's leaders have removed from their ISRs, until that is reported.
+    pub(crate) removed_followers: Mutex<Coalescer>,
     /// The partitions that need the next timer tick ([`Partition::on_tick`]), each at most once.
     pub(super) scheduled: Mutex<Vec<Weak<Partition>>>,
     /// The controller has fenced this broker: other brokers lead its partitions, or are about to.
@@ -81,7 +82,7 @@ impl PartitionContext {
             is_store_claimed: AtomicBool::new(false),
             unconfirmed_uploads: Mutex::default(),
             log_starts_moved: Notify::new(),
-            has_new_set_aside: AtomicBool::new(false),
+            removed_followers: Mutex::default(),
             scheduled: Mutex::default(),
             is_fenced: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),

@@ -2,11 +2,10 @@
 //! that lacks them (ADR 20). [`vltava_replication::integrity`] makes the decisions.
 
 use std::ops::Range;
-use std::sync::atomic::Ordering;
 
 use vltava_host::task::block_in_place;
 use vltava_metadata::controller::{LogEnd, LogHistory};
-use vltava_replication::integrity::{LogView, Loss, ReplicaIntegrity};
+use vltava_replication::integrity::{LogView, Loss, RemovedLog};
 use vltava_replication::{Discard, DiscardPolicy, FirstRecords, FollowerAction, LogOffsets};
 use vltava_storage::{Log, SetAsideReason, StorageError};
 use vltava_types::{LeaderEpoch, Offset};
@@ -92,7 +91,7 @@ impl Partition {
     /// [`reason_to_keep`] for the log that was taken from this replica.
     pub(crate) fn reason_to_keep(&self, log: &Log) -> Option<SetAsideReason> {
         let state = self.state.lock();
-        reason_to_keep(&state.integrity, &state.view(log))
+        reason_to_keep(state.integrity.check_removal(&state.view(log)))
     }
 
     /// Executes an action that a leader's update has caused, unless that could destroy committed records.
@@ -173,7 +172,6 @@ impl Partition {
     ) -> Result<(), StorageError> {
         let disk = self.disk.read();
         let kept = block_in_place(|| disk.log_dir.set_aside_records(log, offsets, reason));
-        self.context.has_new_set_aside.store(true, Ordering::Relaxed);
         kept.map(drop).inspect_err(|error| disk.on_error(error))
     }
 
@@ -265,9 +263,12 @@ impl Partition {
 }
 
 /// Why the log of a replica that a reassignment has removed must be set aside. `None` if it may be deleted.
-pub(crate) fn reason_to_keep(integrity: &ReplicaIntegrity, log: &LogView<'_>) -> Option<SetAsideReason> {
-    let from = log.policy.kept_after_removal(log.offsets.log_start_offset..log.offsets.log_end_offset, log.epochs)?;
-    Some(integrity.loss(from, log).map_or(SetAsideReason::Uncommitted, |_| SetAsideReason::Diverged))
+pub(crate) const fn reason_to_keep(log: RemovedLog) -> Option<SetAsideReason> {
+    match log {
+        RemovedLog::Redundant => None,
+        RemovedLog::Uncommitted => Some(SetAsideReason::Uncommitted),
+        RemovedLog::Diverged => Some(SetAsideReason::Diverged),
+    }
 }
 
 impl State {

@@ -13,6 +13,7 @@ use vltava_types::{BrokerId, LeaderEpoch, mutation};
 
 use super::status::Event;
 use super::{Partition, State, StreamWaker};
+use crate::events;
 use crate::partition_config::PartitionConfig;
 
 pub(super) enum Role {
@@ -51,6 +52,10 @@ impl Partition {
         let leader_epoch = assignment.leader_epoch;
         let actions = match &mut state.role {
             Role::Leader(leader) if leader.leader_epoch() == leader_epoch => {
+                for removal in leader.removals_in(&assignment) {
+                    let (event, lag) = events::follower_removed(self.context.node_id, removal);
+                    self.context.removed_followers.lock().add(event, &self.name.topic, self.name.partition, lag);
+                }
                 let actions = leader.on_image(assignment, brokers, replication, now_ms);
                 self.update_successors(&state);
                 self.wake_waiters(&state);

@@ -14,7 +14,6 @@ mod snapshots;
 pub(super) mod tasks;
 
 use std::future::{Ready, ready};
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -117,12 +116,10 @@ impl Jobs {
             blocking(move || it.mark_in_sync_logs_complete())
         });
         let log_starts = Checkpointer::run_for_log_starts(Arc::downgrade(checkpointer), Arc::clone(context));
-        let (sweeps, of_sweeps) = (job("set-aside").with_period(self.set_aside.interval()), Arc::clone(context));
-        let set_aside =
-            every_after(sweeps, [self.set_aside.check_interval(); 2], &self.set_aside, move |it, elapsed| {
-                let has_new_item = of_sweeps.has_new_set_aside.swap(false, Ordering::Relaxed);
-                blocking(move || it.sweep_if_due(elapsed, has_new_item))
-            });
+        let sweeps = job("set-aside").with_period(self.set_aside.interval());
+        let set_aside = every_after(sweeps, [self.set_aside.check_interval(); 2], &self.set_aside, |it, elapsed| {
+            blocking(move || it.sweep_if_due(elapsed))
+        });
         let free_space = every(job("free-space"), FREE_SPACE_INTERVAL, log_dirs, inline(LogDirs::refresh_free_space));
         // A task of its own, because the others may be waiting for the disk that hangs.
         let hung_disks =

@@ -11,6 +11,17 @@ use vltava_types::{LeaderEpoch, Offset, PartitionEpoch};
 use super::{Discard, DiscardPolicy};
 use crate::{Durability, EpochCache, FollowerAction, LogOffsets};
 
+/// What the log of a removed replica holds that the remaining replicas may lack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RemovedLog {
+    /// Nothing, so it may be deleted.
+    Redundant,
+    /// Records that nobody has acknowledged.
+    Uncommitted,
+    /// Records that may have been acknowledged.
+    Diverged,
+}
+
 /// One replica's knowledge of its records, from the opening of its log on.
 #[derive(Clone, Debug, Default)]
 pub struct ReplicaIntegrity {
@@ -128,6 +139,21 @@ impl ReplicaIntegrity {
     pub fn check_reset(&self, leader_high_watermark: Offset, log: &LogView<'_>) -> Discard {
         let discard = log.policy.check_uncompared(leader_high_watermark, log.records(), log.epochs);
         self.keep_acknowledged_tail(FollowerAction::RestartAt(Offset(0)), discard, log)
+    }
+
+    /// Checks the log of a replica that a reassignment has removed.
+    #[must_use]
+    pub fn check_removal(&self, log: &LogView<'_>) -> RemovedLog {
+        let Some(from) = log.policy.kept_after_removal(log.records(), log.epochs) else { return RemovedLog::Redundant };
+        self.loss(from, log).map_or(RemovedLog::Uncommitted, |_| RemovedLog::Diverged)
+    }
+
+    /// Checks a log that a start has found without a replica. It is compared with no leader's, so nothing shows that its
+    /// last `acks=1` records have survived. They do not matter if the topic was deleted.
+    #[must_use]
+    pub fn check_removal_at_start(&self, log: &LogView<'_>, topic_exists: bool) -> RemovedLog {
+        let has_tail = self.unreplicated_end(log.offsets.high_watermark).is_some();
+        if has_tail && topic_exists { RemovedLog::Diverged } else { self.check_removal(log) }
     }
 
     /// Why it raises an alarm to set aside the records from this offset on. The first row that applies decides.

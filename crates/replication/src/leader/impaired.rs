@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use vltava_types::{BrokerId, mutation};
 
-use super::{Durability, FollowerProgress, IsrProposal, LeaderAction, LeaderState};
+use super::{Durability, FollowerProgress, IsrProposal, LeaderAction, LeaderState, RemovalCause};
 use crate::reachability::Reachability;
 
 /// A follower for which writes have waited this long is probed.
@@ -80,7 +80,7 @@ impl LeaderState {
         for (id, follower) in &mut self.followers {
             follower.is_cut |= cut.contains(id);
         }
-        self.propose(staying)
+        self.propose_without_followers(staying, RemovalCause::CutOff, now_ms)
     }
 
     /// The request for a handover to the replicas whose disks are `faster`, if enough of them are in sync.
@@ -104,7 +104,7 @@ impl LeaderState {
         let knows_epoch = follower.last_stream != FollowerProgress::default().last_stream;
         let has_stopped_leading = knows_epoch || self.has_lagged_for_a_session(id, now_ms);
         if has_stopped_leading && self.proposed.is_none() && self.isr.contains(&id) && self.can_spare_slow_followers() {
-            return self.propose(&self.isr - &BTreeSet::from([id]));
+            return self.propose_without_followers(&self.isr - &BTreeSet::from([id]), RemovalCause::SlowDisk, now_ms);
         }
         vec![]
     }
@@ -164,7 +164,7 @@ impl LeaderState {
     }
 
     /// How long ago the replica last had every record. For an ISR member, at most the age of this leader epoch.
-    fn lag_ms(&self, id: BrokerId, now_ms: i64) -> i64 {
+    pub(super) fn lag_ms(&self, id: BrokerId, now_ms: i64) -> i64 {
         let log_end_offset = Some(self.offsets.log_end_offset);
         let behind = self.followers.get(&id).filter(|it| it.acknowledged(self.config.durability) != log_end_offset);
         behind.map_or(0, |follower| now_ms.saturating_sub(follower.last_caught_up_ms))

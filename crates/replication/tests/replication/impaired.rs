@@ -6,7 +6,7 @@ use std::time::Duration;
 use vltava_replication::Reachability::{self, Disconnected, Reachable, Unreachable};
 use vltava_replication::{
     BrokerStatus, Departure, Durability, EpochCache, FlushTimes, FollowerSubscription, IsrProposal, LeaderAction,
-    LeaderState, LogOffsets, PartitionAssignment, ReplicationConfig, SuspectFollower,
+    LeaderState, LogOffsets, PartitionAssignment, RemovalCause, ReplicationConfig, SuspectFollower,
 };
 use vltava_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 
@@ -235,4 +235,21 @@ fn slow_flushes_are_blamed_on_the_cpu_only_if_most_timers_are_about_as_late() {
     assert!(!lacks_cpu(None, 500, &[60, 60, 60]), "a slow disk on a busy machine");
     assert!(lacks_cpu(Some(true), 100, &[5; 7]));
     assert!(!lacks_cpu(Some(true), 100, &[5; 8]), "the machine has become idle");
+}
+
+#[test]
+fn a_removal_keeps_its_cause_until_an_image_makes_it() {
+    let removals = |leader: &LeaderState, isr: &[i32]| -> Vec<_> {
+        let next = assignment(isr, 1);
+        leader
+            .removals_in(&next)
+            .map(|it| (it.follower.value(), it.cause, it.lag_offsets, it.is_under_min_isr))
+            .collect()
+    };
+    let mut leader = written(CONFIG, &[2], &[]);
+    assert!(removals(&leader, &[1]).is_empty(), "the controller explains its own changes");
+    assert_eq!(show(&leader.on_tick(40_000)), "isr 1");
+    acknowledge(&mut leader, 2, 40_001);
+    assert_eq!(removals(&leader, &[1]), [(2, RemovalCause::Lagging, 1, true), (3, RemovalCause::NoStream, 0, true)]);
+    assert!(removals(&leader, &[1, 2, 3]).is_empty(), "the controller has rejected it");
 }

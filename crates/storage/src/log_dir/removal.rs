@@ -94,7 +94,11 @@ impl Removal<'_> {
         self.log_dir.sync()?;
         self.still_journaled.iter().for_each(|log| self.log_dir.journal.forget_deleted(log));
         self.log_dir.deleted.lock().extend(self.deleted);
-        self.kept.iter().try_for_each(|(item, reason)| set_aside::label(item, *reason))?;
+        for (item, reason) in &self.kept {
+            let labelled = set_aside::label(item, *reason);
+            self.log_dir.on_set_aside();
+            labelled?;
+        }
         match self.log_dir.forget_all(&self.partitions) {
             Err(error) if error.is_full() => Ok(()),
             outcome => outcome,

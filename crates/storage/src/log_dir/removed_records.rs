@@ -56,7 +56,9 @@ impl LogDir {
             }
             partition_metadata::write(item, log.topic_id)
         };
-        build(self.path(), name_of(&log.directory), id, reason, fill).map(Some)
+        let item = build(self.path(), name_of(&log.directory), id, reason, fill);
+        self.on_set_aside();
+        item.map(Some)
     }
 }
 

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Duration, Instant};
+use vltava_host::events::emit;
 use vltava_metadata::{ClusterImage, Endpoint};
 use vltava_peer::Plane;
 use vltava_peer::client::{NodeAddress, NodeChannel};
@@ -19,6 +20,7 @@ use vltava_types::{BrokerId, TopicPartition, mutation};
 
 use super::log_dirs::LogDirs;
 use crate::disk::Disk;
+use crate::events::LogDirEvent;
 use crate::replica_manager::hosted_partitions::HostedPartitions;
 use crate::replica_manager::jobs::tasks::Tasks;
 use crate::replica_manager::leadership::handover::Handovers;
@@ -219,6 +221,9 @@ impl Verdict {
     fn set_slow(&mut self, disk: &Disk, is_slow: bool, lacks_cpu: bool) {
         let log_dir = disk.log_dir.path().display();
         let has_same_cause = std::mem::replace(&mut self.lacks_cpu, lacks_cpu) == lacks_cpu;
+        if self.is_slow != is_slow {
+            emit(if is_slow { LogDirEvent::Slow { lacks_cpu } } else { LogDirEvent::Fast }.at(&disk.log_dir));
+        }
         match (std::mem::replace(&mut self.is_slow, is_slow), is_slow) {
             (true, true) if has_same_cause => {}
             (_, true) if lacks_cpu => tracing::warn!(

@@ -97,7 +97,8 @@ impl SetAsideSweeper {
 
     /// Sweeps early once the broker serves, and for a new item, so that the doctor knows of every last copy. Returns whether
     /// the last sweep has succeeded.
-    pub fn sweep_if_due(&self, elapsed: Duration, has_new_item: bool) -> bool {
+    pub fn sweep_if_due(&self, elapsed: Duration) -> bool {
+        let has_new_item = self.log_dirs.healthy_disks().map(|disk| disk.log_dir.take_new_set_aside()).sum::<u64>() > 0;
         let mut last = self.last_sweep.lock();
         last.age += elapsed;
         let image = self.applied.borrow().clone();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tokio::sync::watch;
-use vltava_host::{clock, task};
+use vltava_host::{clock, events, task};
 use vltava_metadata::ClusterImage;
 use vltava_replication::Durability;
 use vltava_storage::StorageError;
@@ -57,6 +57,8 @@ impl Maintenance {
     /// Checks the active partitions for followers that lag or have caught up, for flushes that are due, and for corrupt
     /// logs. Idle partitions are skipped.
     pub fn tick(&self) {
+        let removals = self.context.removed_followers.lock().take_due(self.context.now_ms());
+        removals.into_iter().for_each(events::emit);
         let image = self.assigned.borrow().clone();
         for partition in self.context.take_scheduled() {
             partition.on_tick();

@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::time::{Duration, Instant};
+use vltava_host::events::emit;
 use vltava_metadata::controller::ControllerResponse;
 use vltava_metadata::features::CONTROLLER_VERSION;
 use vltava_replication::IsrProposal;
 use vltava_types::{ErrorCode, TopicPartition};
 
-use crate::isr;
 use crate::replica_manager::hosted_partitions::HostedPartitions;
 use crate::replica_manager::local_broker::LocalBroker;
+use crate::{events, isr};
 
 const LOG_TARGET: &str = "vltava_replica::replica_manager::handover";
 
@@ -52,13 +53,19 @@ impl Handovers {
             return;
         };
         let image = self.broker.committed_image();
+        let mut event = events::handed_over(self.broker.id(), reason);
         for (id, _) in outcomes.iter().filter(|(_, outcome)| *outcome == Err(ErrorCode::NewLeaderElected)) {
             if let (Some(partition), Some(request)) = (self.hosted.get(*id), partitions.get(id)) {
                 partition.on_handed_over(request.leader_epoch);
             }
             self.completed.fetch_add(1, Ordering::Relaxed);
-            let partition = format!("{}-{}", image.topic_name(id.topic_id).unwrap_or_default(), id.partition);
+            let topic = image.topic_name(id.topic_id).unwrap_or_default();
+            event = event.with_topic(topic, [id.partition]);
+            let partition = format!("{topic}-{}", id.partition);
             tracing::warn!(target: LOG_TARGET, %partition, "handed over the leadership: {reason}");
+        }
+        if !event.topics.is_empty() {
+            emit(event);
         }
     }
 }

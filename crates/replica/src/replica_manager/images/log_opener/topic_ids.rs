@@ -178,10 +178,8 @@ impl LogOpener {
         let durability = self.broker.partition_config(image, id.topic_id).replication.durability;
         let view = LogView::new(offsets, log.epochs(), discard_policy(image, id, self.broker.id()), durability);
         let integrity = ReplicaIntegrity::new(log_dir.last_run(partition), offsets, log.epochs());
-        // A removed log is compared with no leader's, so nothing shows that its last `acks=1` records have survived.
-        let has_tail = integrity.unreplicated_end(*high_watermark).is_some() && image.topic(id.topic_id).is_some();
-        let reason = if has_tail { Some(SetAsideReason::Diverged) } else { reason_to_keep(&integrity, &view) };
-        Some(disposal.unless_kept(reason))
+        let removed = integrity.check_removal_at_start(&view, image.topic(id.topic_id).is_some());
+        Some(disposal.unless_kept(reason_to_keep(removed)))
     }
 
     fn discard(&self, LoadedLog { partition, log, log_dir, .. }: LoadedLog, disposal: Disposal) {
