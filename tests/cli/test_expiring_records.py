@@ -65,6 +65,20 @@ def test_a_group_is_overtaken_by_age(cluster):
     assert findings(cluster, "invoicing")[0].endswith("deleted unread: invoicing (90)")
 
 
+@pytest.mark.long
+def test_a_loss_is_shown_after_the_next_commit(cluster):
+    shell = Shell(cluster.bootstrap)
+    consumer = behind(cluster, "resumed", 19, 10)
+    consumer.subscribe(["resumed"])
+    wait_for("the assignment", lambda: consumer.poll(0.1) or consumer.assignment())
+    shell.run("configs set topic resumed retention.ms=1000")
+    wait_for("the event", lambda: "missed 90 records of resumed" in shell.run("groups describe resumed").stdout, 90)
+    consumer.commit(offsets=[TopicPartition("resumed", 0, 100)], asynchronous=False)
+    consumer.close()
+    assert outlook(cluster, "resumed") == (0, None)
+    assert shell.run("groups describe resumed").stdout.count("missed 90 records") == 1
+
+
 def test_a_group_is_close_to_the_limit_in_bytes(cluster):
     behind(cluster, "sized", 1, 0, retention_ms="-1", retention_bytes="10000").close()
     assert outlook(cluster, "sized") == (0, 0)

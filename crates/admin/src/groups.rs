@@ -1,6 +1,7 @@
 //! One description for groups of every kind.
 
 mod offsets;
+pub mod rebalances;
 pub mod streams;
 
 use vltava_client::admin::{BrokerAddress, Partition};

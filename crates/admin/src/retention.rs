@@ -1,6 +1,6 @@
 //! Whether retention has deleted records that a group has not read, and when it will. The decisions are pure.
 //!
-//! A loss shows as a committed offset below the log start offset, so it is visible only until the group commits again.
+//! A loss shows as a committed offset below the log start offset, until the group commits again. Events keep it.
 //! Brokers delete whole segments, which clients cannot see. Each time here is therefore the earliest possible.
 
 pub(crate) mod logs;

@@ -4,9 +4,11 @@
 //! shards.
 
 pub mod lag;
+mod losses;
 pub(crate) mod settings;
 mod shares;
 mod streams;
+mod troubles;
 
 use std::sync::{Arc, Weak};
 

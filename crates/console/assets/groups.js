@@ -3,14 +3,14 @@
 import { get, post } from "./api.js";
 import { offered, previewDialog } from "./changes.js";
 import { h } from "./dom.js";
-import { UNKNOWN, count, duration, plural, some } from "./format.js";
+import { UNKNOWN, count, duration, plural, some, time } from "./format.js";
 import { parseTime, timeField } from "./times.js";
 import {
   brokerChip, card, changeButton, dialog, field, filter, groupLink, heading, href, integer, live, notice, pagedTable, pager,
   select, stateBadge, table, tile, toast, topicLink,
 } from "./widgets.js";
 
-/** Each look at retention logs in again, and may be denied. The audit log records both. */
+/** Each look at retention or the history logs in again, and may be denied. The audit log records both. */
 const RETENTION_MS = 30_000;
 
 export const PLACES = [["earliest", "Earliest"], ["latest", "Latest"], ["offset", "An offset"], ["time", "A time"]];
@@ -71,7 +71,22 @@ export function groupPage(view) {
       membersCard("group", group.members, { "Instance id": (member) => member.instance }),
     ];
   });
-  return [heading(name, { parent: "Groups", actions }), content];
+  return [heading(name, { parent: "Groups", actions }), content, historyCard(view, name)];
+}
+
+/** Who holds a group or a queue up now, and its latest rebalances and losses. */
+export function historyCard(view, name) {
+  return live(view, RETENTION_MS, async () => {
+    const { problems, events, silent_nodes } = await get("group/history", { name }, view.signal);
+    return problems.length + events.length > 0 && card("Rebalances and losses",
+      problems.map((problem) => notice(problem)),
+      silent_nodes.length > 0 && notice(`the events of these nodes are missing: ${some(silent_nodes)}`),
+      table(events, {
+        Time: (event) => time(event.time_ms),
+        Event: (event) => (event.is_warning ? h("strong", event.message) : event.message),
+      }, "No event is recorded."),
+      h("p", h("a", { href: href("events", { group: name }) }, "All events of this group")));
+  });
 }
 
 /** `rows` is null until it has loaded. */

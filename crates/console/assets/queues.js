@@ -4,7 +4,7 @@ import { get } from "./api.js";
 import { jobCard, offered } from "./changes.js";
 import { h } from "./dom.js";
 import { UNKNOWN, count, duration, plural, some } from "./format.js";
-import { membersCard, resetOffsets, whileEmpty } from "./groups.js";
+import { historyCard, membersCard, resetOffsets, whileEmpty } from "./groups.js";
 import { DEAD_LETTER_TOPIC, configureQueue, createQueue, deleteQueue, redrive, redriveTable } from "./queue-forms.js";
 import { card, changeButton, filter, heading, href, live, notice, pagedTable, pager, table, tile, topicLink } from "./widgets.js";
 
@@ -79,7 +79,7 @@ export function queuePage(view) {
   });
   // Brokers describe the default configs for any name, so these wait until the queue is known to exist.
   const settings = h("div");
-  return [heading(name, { parent: "Queues", actions }), content, settings];
+  return [heading(name, { parent: "Queues", actions }), content, settings, historyCard(view, name)];
 }
 
 function settingsCard(configs) {

@@ -1,6 +1,7 @@
 //! The interface of every log-backed coordinator: decide, append, replay, respond.
 
 pub use crate::records::LogRecord;
+use vltava_types::event::Event;
 use vltava_types::{ErrorCode, ProducerId, TimestampMs};
 
 /// A state machine whose replicated state lives in one partition of an internal topic.
@@ -66,6 +67,11 @@ pub trait Coordinator: Send + 'static {
 
     /// Handles the earliest expired timer. `None` if no timer has expired.
     fn expire(&mut self, now: Now) -> Option<Decision<Self>>;
+
+    /// What the steps since the last call have to report to operators. Replay reports nothing.
+    fn take_events(&mut self) -> Vec<Event> {
+        Vec::new()
+    }
 
     /// Called when leadership is lost. Returns the replies that send all waiting clients to the new coordinator.
     fn unload(&mut self) -> Vec<Reply<Self::Response>>;

@@ -11,13 +11,14 @@
 //! `rebalance` handles JoinGroup, SyncGroup, Heartbeat, LeaveGroup and their timers. `offsets` commits and fetches
 //! offsets, and `offset_expiry` expires them. `admin` describes, lists and deletes groups. `consumer` implements the
 //! groups of KIP-848, `share` those of KIP-932, and `streams` those of KIP-1071. Consumer groups and streams groups share
-//! `reconcile`, `instances` and `epoch_group`.
+//! `reconcile`, `instances` and `epoch_group`. `explain` reports the rebalances of all kinds.
 
 mod admin;
 mod classic;
 mod consumer;
 mod consumption;
 mod epoch_group;
+mod explain;
 mod instances;
 mod offset_expiry;
 mod offset_index;
@@ -44,6 +45,7 @@ use vltava_protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, SyncGroupRequest,
     SyncGroupResponse,
 };
+use vltava_types::event::Event;
 use vltava_types::{ErrorCode, Offset, PartitionIndex, ProducerId, TimestampMs, TopicId, Uuid};
 
 use crate::core::{Coordinator, LogRecord, Now, Reply, Token, client_error_of_failed_append};
@@ -59,6 +61,8 @@ pub use consumer::{
     is_valid_pattern,
 };
 pub use consumption::Consumption;
+pub use explain::{Blocker, GroupTrouble, Repetition};
+use explain::{History, Observation};
 use offset_expiry::OffsetExpiry;
 use offset_index::OffsetIndex;
 use offsets::{CommitKind, PendingPolicy};
@@ -252,6 +256,8 @@ pub struct GroupCoordinator {
     /// Groups whose offsets were deleted. As in Kafka, they exist at least until the next retention check.
     emptied: BTreeSet<String>,
     timers: Timers,
+    history: History,
+    observation: Option<Observation>,
 }
 
 impl GroupCoordinator {
@@ -269,6 +275,8 @@ impl GroupCoordinator {
             shares: ShareGroups::default(),
             streams: StreamsGroups::default(),
             timers: Timers::default(),
+            history: History::default(),
+            observation: None,
         }
     }
 
@@ -370,6 +378,7 @@ impl Coordinator for GroupCoordinator {
             .iter()
             .map(|(group_id, stored)| (group_id.clone(), ClassicGroup::from_stored(group_id, stored)))
             .collect();
+        self.observe_load(now);
         self.schedule_retention(now);
         self.restart_consumer_sessions(now);
         self.restart_share_sessions(now);
@@ -380,7 +389,9 @@ impl Coordinator for GroupCoordinator {
     fn handle(&mut self, event: GroupEvent, now: Now) -> Decision {
         match event {
             GroupEvent::JoinGroup { token, caller, request, new_member } => {
-                self.join_group(token, &caller, &request, new_member, now)
+                let decision = self.join_group(token, &caller, &request, new_member, now);
+                self.observe_join(token, &caller, &request, &decision, now);
+                decision
             }
             GroupEvent::SyncGroup { token, request } if self.is_consumer_group(&request.group_id) => {
                 self.sync_consumer_group(token, &request, now)
@@ -467,6 +478,10 @@ impl Coordinator for GroupCoordinator {
             Timer::Retention => self.expire_offsets(now),
             Timer::DeletedTopics => self.delete_orphaned_offsets(now),
         })
+    }
+
+    fn take_events(&mut self) -> Vec<Event> {
+        self.explanations()
     }
 
     fn unload(&mut self) -> Vec<Reply<GroupResponse>> {

@@ -32,6 +32,10 @@ impl<T: Clone + Ord> Timers<T> {
         self.deadlines.contains_key(timer)
     }
 
+    pub fn deadline_ms(&self, timer: &T) -> Option<u64> {
+        self.deadlines.get(timer).copied()
+    }
+
     pub fn cancel(&mut self, timer: &T) {
         if let Some((timer, deadline_ms)) = self.deadlines.remove_entry(timer) {
             self.queue.remove(&(deadline_ms, timer));

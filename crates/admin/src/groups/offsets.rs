@@ -67,15 +67,13 @@ impl Group {
 
     /// As [`Group::offsets`], and may fetch records.
     pub async fn lags(&self, admin: &mut Admin, name: &str) -> Result<Vec<(Row, Lag)>, AdminError> {
-        let (progress, ends) = self.progress(admin, name).await?;
-        let lags = Lags::measure(admin, &progress, ends).await;
+        let (progress, lags) = self.measure(admin, name).await?;
         Ok(self.rows_with_lag(&progress, &lags))
     }
 
     /// As [`Group::lags`], with what retention takes. What the user may not see, or a leader does not say, is unknown.
     pub async fn outlooks(&self, admin: &mut Admin, name: &str) -> Result<Vec<(Row, Lag, Outlook)>, AdminError> {
-        let (progress, ends) = self.progress(admin, name).await?;
-        let mut lags = Lags::measure(admin, &progress, ends).await;
+        let (progress, mut lags) = self.measure(admin, name).await?;
         let logs = timeout(admin.time_left() / 2, read_logs(admin, &progress, &lags)).await;
         let logs = logs.ok().and_then(Result::ok).unwrap_or_default();
         if let Progress::Committed(offsets) = &progress {
@@ -99,6 +97,12 @@ impl Group {
             (row, lag)
         };
         rows.map(with_lag).collect()
+    }
+
+    async fn measure(&self, admin: &mut Admin, name: &str) -> Result<(Progress, Lags), AdminError> {
+        let (progress, ends) = self.progress(admin, name).await?;
+        let lags = Lags::measure(admin, &progress, ends).await;
+        Ok((progress, lags))
     }
 
     /// With the high watermarks that are known.

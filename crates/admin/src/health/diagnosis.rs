@@ -6,6 +6,7 @@ mod groups;
 mod maintenance;
 mod nodes;
 mod partitions;
+mod rebalances;
 mod redundancy;
 mod reports;
 mod schemas;
@@ -30,6 +31,7 @@ pub fn diagnose(facts: &Facts) -> Vec<Finding> {
         tiering::objects,
         backup::backups,
         nodes::disks,
+        nodes::emptied_topics,
         nodes::set_aside_data,
         reports::problems,
         reports::clocks,
@@ -41,6 +43,7 @@ pub fn diagnose(facts: &Facts) -> Vec<Finding> {
         redundancy::racks,
         schemas::topic,
         partitions::transactions,
+        rebalances::findings,
         groups::retention,
         queues,
         streams_groups,

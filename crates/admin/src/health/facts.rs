@@ -6,6 +6,7 @@ use vltava_client::admin::{FeatureLevels, Partition, ShareOffsets};
 use vltava_security::tls::CertificateInfo;
 
 use crate::balancer;
+use crate::groups::rebalances::Trouble;
 use crate::mirrors::status::MirrorStatus;
 use crate::progress::Offsets;
 use crate::reports::Report;
@@ -32,6 +33,8 @@ pub struct Facts {
     /// Only those that have been open for too long.
     pub transactions: Vec<Transaction>,
     pub groups: Vec<ConsumerGroup>,
+    /// The groups that keep rebalancing, or have hung for long.
+    pub troubles: Vec<Trouble>,
     /// The partitions in which a group has an offset.
     pub logs: Logs,
     pub client_certificates: Vec<CertificateInfo>,

@@ -1,4 +1,4 @@
-//! Computes consumer lag, in records and in seconds, for the metrics.
+//! Computes consumer lag, in records and in seconds, for the metrics. The same polls find missed records.
 //!
 //! Lag is reported for every offset committed to a local coordinator, even if its group is empty: a stopped consumer is
 //! the case that matters most. The coordinator has the committed offsets and the partition leaders have the logs, so
@@ -7,16 +7,18 @@
 //!
 //! A partition without a committed offset has no lag, because many healthy consumers never commit.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use vltava_coordinator::group::{CommittedOffset, Consumption};
-use vltava_host::{clock, task};
+use vltava_host::{clock, events, task};
 use vltava_metadata::ClusterImage;
+use vltava_metadata::configs::Configs;
 use vltava_peer::positions::{LagInfo, Position};
 use vltava_types::{Offset, TimestampMs, TopicPartition};
 
+use super::losses::{LogStarts, Losses};
 use crate::Broker;
 use crate::metrics::group_series::{Liveness, poll_interval, with_partition_series};
 
@@ -126,37 +128,46 @@ impl GroupLags {
 
 /// Refreshes the lags periodically until the broker is dropped.
 pub(crate) async fn refresh_periodically(broker: Weak<Broker>) {
-    let mut all = Lags::default();
+    let (mut all, mut losses) = (Lags::default(), Losses::default());
     loop {
         tokio::time::sleep(poll_interval(all.partitions.len() + all.unknown)).await;
         let Some(broker) = broker.upgrade() else { return };
         let streams_groups = broker.groups.count_streams_groups().await;
         *broker.group_lags.streams_groups.lock() = streams_groups;
-        all = poll(broker, all).await;
+        (all, losses) = poll(broker, all, losses).await;
     }
 }
 
 /// Publishes the lags, and returns all of them. With many offsets, the computations would stall the runtime's other tasks.
-async fn poll(broker: Arc<Broker>, previous: Lags) -> Lags {
+async fn poll(broker: Arc<Broker>, previous: Lags, losses: Losses) -> (Lags, Losses) {
     let (groups, image, now) = (broker.groups.consumption().await, broker.image(), clock::now());
-    let (plan, liveness, image) = task::blocking(move || {
-        let liveness = groups.iter().map(|group| (group.group_id.clone(), liveness(group, now))).collect();
-        (Plan::new(groups, &image, &previous), liveness, image)
-    })
-    .await;
+    let (plan, groups, image) = task::blocking(move || (Plan::new(&groups, &image, &previous), groups, image)).await;
     let positions: Vec<_> = plan.entries.iter().map(|entry| entry.position).collect();
-    let responses = broker.replicas.ask_leaders(&image, &positions).await;
-    let (limited, topics, all) = task::blocking(move || {
-        let all = plan.into_lags(&responses);
-        (Arc::new(all.limited(&liveness)), all.by_topic(), all)
+    let responses = broker.replicas.ask_leaders_with_log_starts(&image, &positions).await;
+    let publisher = Arc::clone(&broker);
+    let (all, starts, losses, (unconfirmed, suspected)) = task::blocking(move || {
+        let configs = Configs { image: &image, broker_id: publisher.node_id, properties: &publisher.config.properties };
+        let starts = plan.log_starts(&responses, &configs);
+        let all = plan.into_lags(&responses.into_iter().map(|(index, (info, _))| (index, info)).collect());
+        let liveness = groups.iter().map(|group| (group.group_id.clone(), liveness(group, now))).collect();
+        let (limited, topics) = (Arc::new(all.limited(&liveness)), all.by_topic());
+        *publisher.group_lags.latest.lock() = limited;
+        *publisher.group_lags.topics.lock() = topics;
+        let found = losses.after(&groups, &starts, now);
+        (all, starts, losses, found)
     })
     .await;
-    *broker.group_lags.latest.lock() = limited;
-    *broker.group_lags.topics.lock() = topics;
-    all
+    if suspected.is_empty() {
+        return (all, unconfirmed);
+    }
+    // An application may delete what it has just committed. Offsets that are read after the log starts rule that out.
+    let groups = broker.groups.consumption().await;
+    let (losses, confirmed) = task::blocking(move || losses.after(&groups, &starts, now)).await;
+    confirmed.into_iter().for_each(events::emit);
+    (all, losses)
 }
 
-fn liveness(group: &Consumption, now: TimestampMs) -> Liveness {
+pub(super) fn liveness(group: &Consumption, now: TimestampMs) -> Liveness {
     match group.last_commit {
         _ if group.has_members => Liveness::HasMembers,
         Some(at) if now.value().saturating_sub(at.value()) < RECENT_COMMIT_MS => Liveness::CommittedRecently,
@@ -164,19 +175,26 @@ fn liveness(group: &Consumption, now: TimestampMs) -> Liveness {
     }
 }
 
-/// Both methods rely on the order of a [`Plan`].
+/// The groups that get series for their partitions. `group_ids` has the group of each partition.
+pub(crate) fn choose_for_series<'a>(
+    group_ids: impl Iterator<Item = &'a str>,
+    liveness: impl Fn(&str) -> Liveness,
+) -> BTreeSet<&'a str> {
+    let mut sizes = BTreeMap::<&str, usize>::new();
+    group_ids.for_each(|group_id| *sizes.entry(group_id).or_default() += 1);
+    with_partition_series(sizes.into_iter().map(|(group_id, size)| (liveness(group_id), group_id, size)))
+}
+
 impl Lags {
     fn limited(&self, liveness: &BTreeMap<String, Liveness>) -> Self {
-        let groups = self.partitions.chunk_by(|a, b| a.committed.group_id == b.committed.group_id);
-        let chosen = with_partition_series(groups.map(|lags| {
-            let group_id = lags[0].committed.group_id.as_str();
-            (liveness[group_id], group_id, lags.len())
-        }));
+        let group_ids = self.partitions.iter().map(|lag| lag.committed.group_id.as_str());
+        let chosen = choose_for_series(group_ids, |group_id| liveness[group_id]);
         let is_chosen = |lag: &&PartitionLag| chosen.contains(lag.committed.group_id.as_str());
         let partitions: Vec<_> = self.partitions.iter().filter(is_chosen).cloned().collect();
         Self { unknown: self.unknown + self.partitions.len() - partitions.len(), partitions }
     }
 
+    /// Relies on the order of a [`Plan`].
     fn by_topic(&self) -> Arc<[TopicLag]> {
         let is_same = |a: &CommittedOffset, b: &CommittedOffset| a.group_id == b.group_id && a.topic == b.topic;
         self.partitions.chunk_by(|a, b| is_same(&a.committed, &b.committed)).filter_map(TopicLag::of).collect()
@@ -199,10 +217,10 @@ struct Entry {
 }
 
 impl Plan {
-    fn new(groups: Vec<Consumption>, image: &ClusterImage, previous: &Lags) -> Self {
+    fn new(groups: &[Consumption], image: &ClusterImage, previous: &Lags) -> Self {
         let known: BTreeMap<&CommittedOffset, LagInfo> =
             previous.partitions.iter().map(|lag| (&lag.committed, lag.info)).collect();
-        let entries = groups.into_iter().flat_map(|group| group.offsets).filter_map(|committed| {
+        let entries = groups.iter().flat_map(|group| &group.offsets).cloned().filter_map(|committed| {
             let topic = image.topic_by_name(&committed.topic)?;
             // An offset of a deleted topic says nothing about a new one of the same name.
             if !committed.topic_id.is_zero() && committed.topic_id != topic.topic_id {
@@ -218,6 +236,23 @@ impl Plan {
             Some(Entry { committed, position, known })
         });
         Self { entries: entries.collect() }
+    }
+
+    /// What compaction removes is no loss.
+    fn log_starts(&self, responses: &BTreeMap<usize, (LagInfo, Option<Offset>)>, configs: &Configs<'_>) -> LogStarts {
+        let (mut starts, mut only_compacted) = (LogStarts::new(), BTreeMap::new());
+        for (index, (_, start)) in responses {
+            let Entry { committed, position, .. } = &self.entries[*index];
+            let Some(start) = start.filter(|start| *start > Offset(0)) else { continue };
+            let is_only_compacted = only_compacted.entry(position.partition.topic_id).or_insert_with_key(|topic_id| {
+                let config = configs.topic(*topic_id);
+                config.is_compacted && !config.is_deleted
+            });
+            if !*is_only_compacted {
+                starts.entry(committed.topic.clone()).or_default().insert(committed.partition, start);
+            }
+        }
+        starts
     }
 
     /// An entry without a response keeps its previous result, so its lag in seconds keeps growing while there is no
@@ -303,7 +338,7 @@ mod tests {
     /// the poll requested a timestamp, and the new lags.
     fn poll(offset: i64, previous: Option<PartitionLag>, answer: Option<LagInfo>) -> (bool, Lags) {
         let previous = Lags { partitions: previous.into_iter().collect(), unknown: 0 };
-        let plan = Plan::new(vec![group(vec![committed(TOPIC, 0, offset)])], &image(), &previous);
+        let plan = Plan::new(&[group(vec![committed(TOPIC, 0, offset)])], &image(), &previous);
         let with_timestamp = plan.entries[0].position.with_timestamp;
         (with_timestamp, plan.into_lags(&answer.map(|answer| (0, answer)).into_iter().collect()))
     }
@@ -355,7 +390,7 @@ mod tests {
             gone.topic = "gone".to_owned();
             gone
         }];
-        let plan = Plan::new(vec![group(offsets)], &image(), &Lags::default());
+        let plan = Plan::new(&[group(offsets)], &image(), &Lags::default());
         let lags = plan.into_lags(&BTreeMap::from([(0, info(9, None))]));
         assert_eq!((lags.partitions.len(), lags.unknown), (1, 1));
     }

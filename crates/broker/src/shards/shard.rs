@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{Duration, Instant};
 use vltava_coordinator::{Coordinator, Decision, LogRecord, Now, Outcome, Reply, Token};
-use vltava_host::task;
+use vltava_host::{events, task};
 use vltava_types::{ErrorCode, LeaderEpoch, Offset, mutation};
 
 use super::log::{CoordinatorLog, LoadError, Marker, Transaction, replay, replay_batches, to_batches};
@@ -498,6 +498,7 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
             };
             work.extend(completion.map(|completion| self.coordinator.complete(completion, result, self.now())));
         }
+        self.coordinator.take_events().into_iter().for_each(events::emit);
     }
 
     /// Appends and replays, and returns the last offset.

@@ -14,7 +14,8 @@ use vltava_types::{BrokerId, Offset, TimestampMs, TopicId, TopicPartition};
 
 use super::peers::peer;
 use crate::Broker;
-use crate::metrics::group_series::{Liveness, poll_interval, with_partition_series};
+use crate::groups::lag::choose_for_series;
+use crate::metrics::group_series::{Liveness, poll_interval};
 
 const QUERY_TIMEOUT: Duration = vltava_peer::client::FIRST_CALL_TIMEOUT;
 
@@ -81,11 +82,9 @@ async fn poll(broker: &Arc<Broker>, mut previous: Partitions) -> (Partitions, us
 
 impl Progress {
     fn new(all: &Partitions, unknown: usize, live: &BTreeSet<String>) -> Self {
-        let mut sizes = BTreeMap::<&str, usize>::new();
-        all.keys().for_each(|(group_id, _)| *sizes.entry(group_id).or_default() += 1);
         let liveness =
-            |group_id| if live.contains::<str>(group_id) { Liveness::HasMembers } else { Liveness::Abandoned };
-        let chosen = with_partition_series(sizes.into_iter().map(|(id, size)| (liveness(id), id, size)));
+            |group_id: &str| if live.contains(group_id) { Liveness::HasMembers } else { Liveness::Abandoned };
+        let chosen = choose_for_series(all.keys().map(|(group_id, _)| group_id.as_str()), liveness);
         let mut progress = Self { unknown, ..Self::default() };
         for ((group_id, id), Polled { start_offset, details, is_stale }) in all {
             let oldest = progress.oldest_by_topic.entry((group_id.clone(), id.topic_id)).or_default();

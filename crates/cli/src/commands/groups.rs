@@ -4,8 +4,11 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use indicatif::HumanDuration;
+use jiff::Timestamp;
 use serde_json::{Value, json};
-use vltava_admin::groups::{Group, Row};
+use vltava_admin::events::printable;
+use vltava_admin::failures::some_of;
+use vltava_admin::groups::{Group, Row, rebalances};
 use vltava_admin::lag::Lag;
 use vltava_admin::probe::Probe;
 use vltava_admin::reset::{self, Target};
@@ -26,7 +29,7 @@ pub enum Command {
         #[command(flatten)]
         common: Common,
     },
-    /// Show what a group consumes, how far it is behind, what it has missed, and when retention overtakes it.
+    /// Show what a group consumes, how far it is behind, what it has missed, and why it rebalances.
     Describe {
         #[command(flatten)]
         common: Common,
@@ -88,7 +91,8 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
                     rows.len()
                 ))?;
             }
-            common.show(&offsets(&rows, common.output), console)
+            common.show(&offsets(&rows, common.output), console)?;
+            explain(&mut admin, &group, &common, console).await
         }
         Command::Members { common, group } => {
             let described = describe(&mut common.admin(console).await?, &group).await?;
@@ -113,6 +117,34 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
 
 async fn describe(admin: &mut Admin, group: &str) -> anyhow::Result<Group> {
     Group::describe(admin, group).await.map_err(cannot(format!("describe {group}")))
+}
+
+/// Follows the table of `vltava queues describe` too. Scripts get the same from `vltava events` and the doctor.
+pub(super) async fn explain(admin: &mut Admin, group: &str, common: &Common, console: &mut Console<'_>) -> Outcome {
+    if common.output != Format::Table {
+        return Ok(());
+    }
+    admin.restart_time_limit();
+    let explanation = Box::pin(rebalances::explain(admin, group)).await;
+    for problem in &explanation.problems {
+        console.line(format_args!("\n{problem}"))?;
+    }
+    let mut report = Report::new(&["time", "event"]);
+    for event in &explanation.events {
+        let time = Timestamp::from_second(event.time_ms / 1000).ok().map(|time| time.to_string());
+        report.push(vec![json!(time), json!(printable(&event.message))]);
+    }
+    if !report.is_empty() {
+        console.line("")?;
+        common.show(&report, console)?;
+    }
+    if !explanation.silent_nodes.is_empty() {
+        console.complain(format_args!(
+            "note: the events of these nodes are missing: {}",
+            some_of(&explanation.silent_nodes)
+        ))?;
+    }
+    Ok(())
 }
 
 /// `vltava queues reset` too.

@@ -8,6 +8,7 @@ use axum::extract::Query;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
+use vltava_admin::groups::rebalances::explain;
 use vltava_admin::groups::streams::input_topics;
 use vltava_admin::groups::{Group, Kind, Member};
 use vltava_admin::lag::{FETCH_VERSION, Lag, Lags};
@@ -171,6 +172,17 @@ pub async fn retention(User { cluster, .. }: User, Query(Named { name }): Query<
         })
     });
     Ok(Json(json!({ "partitions": Vec::from_iter(partitions) })))
+}
+
+/// What `vltava groups describe` says of rebalances and past losses.
+pub async fn history(User { cluster, .. }: User, Query(Named { name }): Query<Named>) -> Reply {
+    let explanation = Box::pin(explain(&mut cluster.admin_within(READ_TIMEOUT).await?, &name)).await;
+    let events = explanation.events.iter().rev();
+    let events =
+        events.map(|it| json!({ "time_ms": Long(it.time_ms), "is_warning": it.is_warning, "message": it.message }));
+    Ok(Json(
+        json!({ "problems": explanation.problems, "events": Vec::from_iter(events), "silent_nodes": explanation.silent_nodes }),
+    ))
 }
 
 pub async fn delete(User { cluster, .. }: User, Json(Named { name }): Json<Named>) -> Reply {

@@ -9,6 +9,7 @@ use vltava_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use vltava_protocol::messages::join_group_response::JoinGroupResponseMember;
 use vltava_types::{ErrorCode, TimestampMs};
 
+use super::explain::Participant;
 use crate::core::{LogRecord, Token};
 use crate::counts::Counts;
 use crate::records::{GroupMetadataValue, GroupRecord, MemberMetadata, subscribed_topics};
@@ -90,6 +91,8 @@ pub(super) struct ClassicGroup {
     pub initial_remaining_ms: i32,
     /// The leader's assignment for this generation is being stored.
     pub is_storing_assignment: bool,
+    /// The generation was read from the log, and not formed by this coordinator.
+    pub is_restored: bool,
     /// How many members support each protocol.
     protocols: Counts<String>,
     /// The member last found not to have joined. The next search starts there, so a join phase visits each member once.
@@ -116,6 +119,7 @@ impl ClassicGroup {
             initial_delay_ms: 0,
             initial_remaining_ms: 0,
             is_storing_assignment: false,
+            is_restored: false,
             protocols: Counts::default(),
             last_absent: String::new(),
         }
@@ -128,6 +132,7 @@ impl ClassicGroup {
             Some(stored.current_state_timestamp).filter(|timestamp| *timestamp != TimestampMs::NONE);
         group.state = if stored.members.is_empty() { GroupState::Empty } else { GroupState::Stable };
         group.generation = stored.generation;
+        group.is_restored = true;
         group.protocol_type = Some(stored.protocol_type.clone()).filter(|name| !name.is_empty());
         group.protocol_name = stored.protocol.clone();
         for stored_member in &stored.members {
@@ -359,6 +364,7 @@ impl ClassicGroup {
     pub fn begin_next_generation(&mut self, now: TimestampMs) {
         // Wraps to 1: 0 marks a group that never had a generation, and negative values mark requests without one.
         self.generation = self.generation.checked_add(1).unwrap_or(1);
+        self.is_restored = false;
         self.pending_sync.clear();
         if self.members.is_empty() {
             self.protocol_name = None;
@@ -397,6 +403,11 @@ impl ClassicGroup {
 }
 
 impl Member {
+    pub fn participant(&self) -> Participant {
+        let instance_id = self.group_instance_id.as_deref();
+        Participant::new(&self.member_id, instance_id, &self.client_id, &self.client_host, self.rebalance_timeout_ms)
+    }
+
     /// The metadata for the protocol; empty if the member does not know it.
     pub fn metadata(&self, protocol: Option<&str>) -> Bytes {
         let found = self.protocols.iter().find(|(name, _)| Some(name.as_str()) == protocol);

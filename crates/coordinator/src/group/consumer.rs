@@ -11,6 +11,7 @@
 pub(super) mod assignors;
 mod classic_members;
 mod config;
+mod converging;
 mod describe;
 mod draft;
 mod embedded;
@@ -221,6 +222,7 @@ impl GroupCoordinator {
             draft.group.member(group_id, member_id, None).map(drop).map(|()| draft.remove_members([member_id]))
         });
         let Ok((records, ())) = removal else { return Decision::nothing() };
+        self.observe_expiry(&timer, group_id, member_id, now);
         self.timers.schedule(timer, now.monotonic_ms + EXPIRY_RETRY_MS);
         Decision { records, key: Some(group_id.to_owned()), ..Decision::nothing() }
     }

@@ -14,6 +14,8 @@ pub struct Consumption {
     pub last_commit: Option<TimestampMs>,
     /// In the order of topic and partition.
     pub offsets: Vec<CommittedOffset>,
+    /// The topics with offsets that none of its members reads any more. Empty without members.
+    pub unsubscribed_topics: Vec<String>,
 }
 
 impl GroupCoordinator {
@@ -28,12 +30,18 @@ impl GroupCoordinator {
             None => self.epoch_group(group_id).is_some_and(|group| !group.is_empty()),
         };
         let topics = self.replicated.offsets.get(group_id).into_iter().flatten();
+        let is_subscribed = |topic: &str| match self.live.get(group_id) {
+            Some(group) => group.is_subscribed_to(topic),
+            None => self.epoch_group(group_id).is_some_and(|group| group.is_subscribed_to(topic)),
+        };
+        let unsubscribed = topics.clone().map(|(topic, _)| topic).filter(|topic| has_members && !is_subscribed(topic));
         let values = topics.flat_map(|(_, partitions)| partitions.values());
         Consumption {
             group_id: group_id.to_owned(),
             has_members,
             last_commit: values.map(|value| value.commit_timestamp).max(),
             offsets: self.offsets_of(group_id).collect(),
+            unsubscribed_topics: unsubscribed.cloned().collect(),
         }
     }
 

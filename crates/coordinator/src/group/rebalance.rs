@@ -4,7 +4,7 @@
 //! rebalance timeout has passed. The leader then computes the assignment, which is stored before any member receives
 //! it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use vltava_protocol::make;
@@ -17,10 +17,11 @@ use vltava_types::{ErrorCode, Uuid};
 
 use super::classic::{ClassicGroup, GroupState, Member, owned_protocols};
 use super::epoch_group::EpochGroup as _;
+use super::explain::{History, Participant, Reason};
 use super::timers::{Timer, Timers};
 use super::{Caller, Decision, GroupCompletion, GroupConfig, GroupCoordinator, GroupResponse};
 use crate::core::{Now, Reply, Token, client_error_of_failed_append};
-use crate::records::MAX_STRING_LENGTH;
+use crate::records::{MAX_STRING_LENGTH, subscribed_topics};
 
 /// How long a new member's JoinGroup may stay pending. The client cannot send heartbeats yet, so only this timeout
 /// detects that it has died.
@@ -32,6 +33,9 @@ const MIN_WAIT_FOR_SILENT_MEMBERS_MS: i32 = 100;
 
 /// The longest prefix of a client id that goes into a member id.
 const MAX_CLIENT_ID_IN_MEMBER_ID: usize = 1024;
+
+/// A member that rejoins this soon after a failover was in a rebalance with the previous coordinator.
+const REJOIN_AFTER_FAILOVER_MS: u64 = 10_000;
 
 /// A step of a rebalance that waits for its record.
 #[derive(Debug)]
@@ -140,6 +144,9 @@ impl GroupCoordinator {
 
     pub(super) fn heartbeat(&mut self, token: Token, request: &HeartbeatRequest, now: Now) -> Decision {
         let result = self.check_heartbeat(request, now);
+        if result == Err(ErrorCode::FencedInstanceId) {
+            self.observe_fencing(&request.group_id, &request.member_id, request.group_instance_id.as_deref(), now);
+        }
         let error_code = result.err().unwrap_or(ErrorCode::None).code();
         answer(token, GroupResponse::Heartbeat(make!(HeartbeatResponse { error_code })))
     }
@@ -178,7 +185,8 @@ impl GroupCoordinator {
         let mut results = vec![Err(ErrorCode::UnknownMemberId); request.members.len()];
         let mut decision = self.step(&request.group_id, now, |step| {
             for (leaving, result) in request.members.iter().zip(&mut results) {
-                *result = step.leave(&leaving.member_id, leaving.group_instance_id.as_deref());
+                *result =
+                    step.leave(&leaving.member_id, leaving.group_instance_id.as_deref(), leaving.reason.as_deref());
             }
             step.after_leave(&results);
         });
@@ -203,6 +211,7 @@ impl GroupCoordinator {
                 }
                 // The limit was lowered. A rebalance lets the surplus members commit before they are rejected.
                 if step.group.members.len() > step.config.max_size {
+                    step.explain(Reason::Other("the group has more members than group.max.size"));
                     step.prepare_rebalance();
                 }
             });
@@ -220,6 +229,7 @@ impl GroupCoordinator {
         let is_downgraded = self.replicated.groups.get(group_id).is_some_and(|stored| stored.leader.is_none());
         self.step(group_id, now, |step| {
             if is_downgraded && step.group.state == GroupState::Stable {
+                step.explain(Reason::Other("the group has returned to the classic protocol"));
                 step.prepare_rebalance();
             }
         })
@@ -239,7 +249,11 @@ impl GroupCoordinator {
             if waits && !member.is_new {
                 return;
             }
-            step.remove_member(member_id);
+            let reason = match member.is_new {
+                true => Reason::Other("was still waiting for its first generation after five minutes"),
+                false => Reason::SessionTimeout { timeout_ms: member.session_timeout_ms },
+            };
+            step.expel(member_id, reason);
             match step.group.state {
                 GroupState::Stable | GroupState::CompletingRebalance => step.prepare_rebalance(),
                 GroupState::PreparingRebalance => step.complete_join_if_all_joined(),
@@ -274,8 +288,9 @@ impl GroupCoordinator {
             if !is_waiting || step.group.pending_sync.is_empty() {
                 return;
             }
+            let timeout_ms = step.group.rebalance_timeout_ms();
             for member_id in std::mem::take(&mut step.group.pending_sync) {
-                step.remove_member(&member_id);
+                step.expel(&member_id, Reason::RebalanceTimeout { step: "send SyncGroup", timeout_ms });
             }
             step.prepare_rebalance();
         })
@@ -306,8 +321,12 @@ impl GroupCoordinator {
     fn step(&mut self, group_id: &str, now: Now, body: impl FnOnce(&mut Step<'_>)) -> Decision {
         let Some(group) = self.live.get_mut(group_id) else { return Decision::nothing() };
         let decision = Decision { key: Some(group_id.to_owned()), ..Decision::nothing() };
-        let mut step = Step { group, timers: &mut self.timers, config: &self.config, now, decision };
+        let (timers, history) = (&mut self.timers, &mut self.history);
+        let mut step = Step { group, timers, history, config: &self.config, now, decision };
         body(&mut step);
+        if matches!(step.group.state, GroupState::Stable | GroupState::Empty) {
+            step.history.finish(group_id, true, step.group.generation, step.group.members.len(), now);
+        }
         let decision = step.decision;
         let is_idle = step.group.state == GroupState::Empty && step.group.pending_join.is_empty();
         if is_idle && decision.records.is_empty() && !self.replicated.groups.contains_key(group_id) {
@@ -321,6 +340,7 @@ impl GroupCoordinator {
 struct Step<'a> {
     group: &'a mut ClassicGroup,
     timers: &'a mut Timers,
+    history: &'a mut History,
     config: &'a GroupConfig,
     now: Now,
     decision: Decision,
@@ -329,6 +349,44 @@ struct Step<'a> {
 impl Step<'_> {
     fn reply(&mut self, token: Token, response: GroupResponse) {
         self.decision.replies.push(Reply { token, outcome: Ok(response) });
+    }
+
+    fn explain(&mut self, reason: Reason) {
+        self.history.cause(&self.group.group_id, None, reason, self.now);
+    }
+
+    /// Records that a member causes a rebalance.
+    fn blame(&mut self, member_id: &str, reason: Reason) {
+        let member = self.group.members.get(member_id).map(Member::participant);
+        self.history.cause(&self.group.group_id, member, reason, self.now);
+    }
+
+    /// Records that the rebalance no longer waits for a member.
+    fn note_progress(&mut self, member_id: &str) {
+        let member = self.group.members.get(member_id).map(Member::participant);
+        self.history.progress(&self.group.group_id, member, self.now);
+    }
+
+    fn expel(&mut self, member_id: &str, reason: Reason) {
+        self.note_progress(member_id);
+        self.blame(member_id, reason);
+        self.remove_member(member_id);
+    }
+
+    /// Why a member of the current generation asks for another.
+    fn explain_rejoin(&mut self, request: &JoinGroupRequest) {
+        let protocol = self.group.protocol_name.as_deref();
+        let topics = |metadata: &[u8]| subscribed_topics(metadata).ok().map(BTreeSet::from_iter);
+        let old = topics(&self.group.members[request.member_id.as_str()].metadata(protocol));
+        let new = request.protocols.iter().find(|offered| Some(offered.name.as_str()) == protocol);
+        let given = request.reason.as_deref();
+        if self.group.uses_consumer_protocol() && new.is_some_and(|new| topics(&new.metadata) != old) {
+            self.blame(&request.member_id, Reason::Resubscribed);
+        } else if self.group.is_restored && self.now.monotonic_ms < self.history.loaded_ms + REJOIN_AFTER_FAILOVER_MS {
+            self.explain(Reason::CoordinatorMoved);
+        } else {
+            self.blame(&request.member_id, Reason::of_rejoin(given));
+        }
     }
 
     /// Enforces `group.max.size`. During the join phase only joined members count, so a group above a lowered limit
@@ -387,7 +445,10 @@ impl Step<'_> {
         }
         let has_same_protocols = self.group.members[member_id].has_protocols(&request.protocols);
         match self.group.state {
-            GroupState::PreparingRebalance => self.rejoin(token, request),
+            GroupState::PreparingRebalance => {
+                self.note_progress(member_id);
+                self.rejoin(token, request);
+            }
             // The member missed the response, so send it again.
             GroupState::CompletingRebalance if has_same_protocols => {
                 let response = self.join_response(member_id);
@@ -398,7 +459,10 @@ impl Step<'_> {
                 let response = self.join_response(member_id);
                 self.reply(token, GroupResponse::JoinGroup(response));
             }
-            GroupState::CompletingRebalance | GroupState::Stable => self.rejoin(token, request),
+            GroupState::CompletingRebalance | GroupState::Stable => {
+                self.explain_rejoin(request);
+                self.rejoin(token, request);
+            }
             GroupState::Empty => self.reply(token, join_error(member_id, ErrorCode::UnknownMemberId)),
         }
     }
@@ -423,6 +487,7 @@ impl Step<'_> {
             awaiting_sync: None,
             is_new: true,
         });
+        self.blame(&member_id, Reason::Joined);
         self.start_session(&member_id, NEW_MEMBER_JOIN_TIMEOUT_MS);
         self.prepare_rebalance_or_complete_join();
     }
@@ -464,8 +529,17 @@ impl Step<'_> {
         self.cancel_session(old_member_id);
         self.update_member(&new_member_id, token, request);
         self.start_session(&new_member_id, request.session_timeout_ms);
+        let member = Participant::calling(caller, &new_member_id, Some(instance_id), request.rebalance_timeout_ms);
+        let keeps_generation = self.group.state == GroupState::Stable
+            && self.group.protocol_name.as_ref() == Some(&self.group.select_protocol());
+        if keeps_generation {
+            self.history.replaced(&self.group.group_id, member, self.now);
+        } else {
+            self.note_progress(&new_member_id);
+            self.history.cause(&self.group.group_id, Some(member), Reason::Replaced, self.now);
+        }
         match self.group.state {
-            GroupState::Stable if self.group.protocol_name.as_ref() == Some(&self.group.select_protocol()) => {
+            GroupState::Stable if keeps_generation => {
                 self.decision.records.push(self.group.to_record(&self.group.assignments()));
                 let replaced = StaticMemberReplaced {
                     group_id: self.group.group_id.clone(),
@@ -558,6 +632,7 @@ impl Step<'_> {
                     self.reply(superseded, sync_error(ErrorCode::RebalanceInProgress));
                 }
                 if self.group.is_leader(member_id) && !self.group.is_storing_assignment {
+                    self.note_progress(member_id);
                     self.store_assignment(request);
                 }
             }
@@ -606,6 +681,7 @@ impl Step<'_> {
             }
             Err(error) => {
                 self.forget_assignments(error);
+                self.explain(Reason::Other("the coordinator could not store the assignment"));
                 self.prepare_rebalance();
             }
         }
@@ -635,7 +711,7 @@ impl Step<'_> {
     }
 
     /// Removes a leaving member. Returns `false` if it had only been issued an id and never joined.
-    fn leave(&mut self, member_id: &str, instance_id: Option<&str>) -> Result<bool, ErrorCode> {
+    fn leave(&mut self, member_id: &str, instance_id: Option<&str>, reason: Option<&str>) -> Result<bool, ErrorCode> {
         if self.group.pending_join.contains(member_id) {
             self.remove_member(member_id);
             return Ok(false);
@@ -648,7 +724,8 @@ impl Step<'_> {
             self.group.validate_member(member_id, instance_id)?;
             member_id.to_owned()
         };
-        self.remove_member(&member_id);
+        let reason = Reason::of_leave(reason, &self.group.members[&member_id].participant());
+        self.expel(&member_id, reason);
         Ok(true)
     }
 
@@ -722,9 +799,12 @@ impl Step<'_> {
         let is_absent = |member: &&Member| member.awaiting_join.is_none() && member.group_instance_id.is_none();
         let absent: Vec<String> =
             self.group.members.values().filter(is_absent).map(|member| member.member_id.clone()).collect();
+        let timeout_ms = self.group.rebalance_timeout_ms();
         for member_id in absent {
-            self.remove_member(&member_id);
+            self.expel(&member_id, Reason::RebalanceTimeout { step: "rejoin", timeout_ms });
         }
+        let silent = self.group.members.values().find(|member| member.awaiting_join.is_none());
+        self.history.progress(&self.group.group_id, silent.map(Member::participant), self.now);
         if !self.group.elect_joined_leader() && !self.group.members.is_empty() {
             // Only unresponsive static members are left. Wait until they rejoin or their sessions expire.
             self.group.is_initial_rebalance = false;

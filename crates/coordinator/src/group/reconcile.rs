@@ -49,6 +49,15 @@ impl<U: Ord + Clone> CurrentAssignment<U> {
         self.state == MemberState::Stable && self.epoch == target_epoch
     }
 
+    pub(super) const fn is_away(&self) -> bool {
+        self.epoch == STATIC_LEAVE_EPOCH
+    }
+
+    /// Whether the next step is the member's own. One that is away matters only if it holds what another should get.
+    pub(super) fn is_lagging(&self, group_epoch: i32, target: &BTreeSet<U>) -> bool {
+        if self.is_away() { self.held().any(|unit| !target.contains(unit)) } else { self.epoch != group_epoch }
+    }
+
     /// Whether the member has yet to confirm its last revocation.
     pub(super) fn awaits_revocation(&self, owned: Option<&BTreeSet<U>>) -> bool {
         owns_any(owned, &self.revoking)

@@ -11,13 +11,14 @@ use vltava_protocol::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, OffsetCommitRequest, StreamsGroupHeartbeatRequest,
     streams_group_describe_response,
 };
+use vltava_types::event::Event;
 use vltava_types::{ErrorCode, ProducerId, TimestampMs, Uuid};
 
 use super::consumer::ConsumerGroups;
 use super::offsets::PendingPolicy;
 use super::{
     Caller, ClusterSource, ConsumerGroupConfig, Consumption, GroupCompletion, GroupConfig, GroupCoordinator,
-    GroupEvent, GroupResponse, ShareEvent, ShareResponse, StreamsHeartbeat, TopicFilter,
+    GroupEvent, GroupResponse, GroupTrouble, ShareEvent, ShareResponse, StreamsHeartbeat, TopicFilter,
 };
 use crate::core::{Coordinator, Decision, LogRecord, Now, Reply, Token, client_error_of_failed_append};
 use crate::records::RecordError;
@@ -89,6 +90,12 @@ pub enum ServiceEvent {
     Consumption {
         token: Token,
     },
+    /// Asks who holds up one group, or any. Members that have been waited for less than `min_wait_ms` do not count.
+    Troubles {
+        token: Token,
+        group_id: Option<String>,
+        min_wait_ms: u64,
+    },
 }
 
 /// The response to a [`ServiceEvent`].
@@ -104,6 +111,7 @@ pub enum ServiceResponse {
     /// By state.
     CountStreamsGroups(BTreeMap<&'static str, usize>),
     Consumption(Vec<Consumption>),
+    Troubles(Vec<GroupTrouble>),
 }
 
 /// The action to take once a decision's records are durable.
@@ -176,6 +184,9 @@ impl Coordinator for GroupService {
                 reply(token, ServiceResponse::CountStreamsGroups(self.0.count_streams_groups()))
             }
             ServiceEvent::Consumption { token } => reply(token, ServiceResponse::Consumption(self.0.consumption())),
+            ServiceEvent::Troubles { token, group_id, min_wait_ms } => {
+                reply(token, ServiceResponse::Troubles(self.0.troubles(group_id.as_deref(), min_wait_ms, now)))
+            }
         }
     }
 
@@ -207,6 +218,10 @@ impl Coordinator for GroupService {
 
     fn expire(&mut self, now: Now) -> Option<Decision<Self>> {
         self.0.expire(now).map(widen)
+    }
+
+    fn take_events(&mut self) -> Vec<Event> {
+        self.0.take_events()
     }
 
     fn unload(&mut self) -> Vec<Reply<ServiceResponse>> {

@@ -5,6 +5,7 @@
 //! or deletes its offsets (ADR 17).
 
 mod assignor;
+mod converging;
 mod describe;
 mod heartbeat;
 mod offsets;
@@ -20,6 +21,7 @@ use vltava_types::share::StateWrite;
 use vltava_types::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 
 use super::consumer::GroupError;
+use super::explain::Heartbeat;
 use super::{Caller, Decision, GroupCoordinator};
 use crate::core::{LogRecord, Now};
 use crate::records::share_group::{Assignment, GroupMetadata, MemberMetadata, ShareGroupRecord, StoredPartition};
@@ -133,11 +135,22 @@ impl GroupCoordinator {
             }
             ShareEvent::AllOffsets { limit } => return (Decision::nothing(), self.shares.all_offsets(limit, now)),
             ShareEvent::Heartbeat { caller, request } => {
-                let response =
-                    self.share_group_heartbeat(&caller, &request, now, &mut records).unwrap_or_else(|error| {
-                        let (error_code, error_message) = (error.code.code(), Some(error.message.into()));
-                        make!(ShareGroupHeartbeatResponse { error_code, error_message })
-                    });
+                let outcome = self.share_group_heartbeat(&caller, &request, now, &mut records);
+                let heartbeat = Heartbeat {
+                    group_id: &request.group_id,
+                    caller: &caller,
+                    member_id: &request.member_id,
+                    instance_id: None,
+                    epoch: request.member_epoch,
+                    rebalance_timeout_ms: 0,
+                    topics: request.subscribed_topic_names.as_deref(),
+                    pattern: None,
+                };
+                self.observe_heartbeat(&heartbeat, outcome.as_ref().map(|_| !records.is_empty()), now);
+                let response = outcome.unwrap_or_else(|error| {
+                    let (error_code, error_message) = (error.code.code(), Some(error.message.into()));
+                    make!(ShareGroupHeartbeatResponse { error_code, error_message })
+                });
                 (ShareResponse::Heartbeat(response), request.group_id.into_string())
             }
             ShareEvent::WriteStates { group_id, writes } => {

@@ -9,6 +9,7 @@
 //! other member of its process holds it.
 
 mod assignor;
+mod converging;
 mod describe;
 mod endpoints;
 mod heartbeat;
@@ -204,6 +205,7 @@ impl GroupCoordinator {
             return Decision::nothing();
         };
         let records = self.streams.changes(group_id, &group.without_member(member_id, now.wall_clock));
+        self.observe_expiry(&timer, group_id, member_id, now);
         self.timers.schedule(timer, now.monotonic_ms + EXPIRY_RETRY_MS);
         Decision { records, key: Some(group_id.to_owned()), ..Decision::nothing() }
     }

@@ -35,8 +35,7 @@ fn warning(group: &str, risk: Risk, partitions: &str, total: i64) -> Finding {
     let (problem, fix) = match risk {
         Risk::Missed => (
             format!("group {group} has missed {total} records, which were deleted before it read them: {partitions}"),
-            "Its consumers go on as auto.offset.reset says, and their next commit hides the loss. Speed them up, or \
-             raise the topic's retention. To see what is missing:",
+            "Its consumers go on as auto.offset.reset says. Speed them up, or raise the topic's retention. To see what is missing:",
         ),
         Risk::Expiring => (
             format!("group {group} is about to lose unread records to retention: {partitions}"),

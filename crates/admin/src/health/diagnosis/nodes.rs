@@ -206,6 +206,13 @@ pub fn disks(facts: &Facts) -> Vec<Finding> {
     directories.filter_map(|(id, reserve_bytes, directory)| disk(id, reserve_bytes, directory, facts)).collect()
 }
 
+/// Follows up on the advice for a full disk, once all disks are known to have space.
+pub fn emptied_topics(facts: &Facts) -> Vec<Finding> {
+    let has_space = facts.brokers.values().all(|broker| broker.is_fenced || broker.directories.is_some())
+        && disks(facts).iter().all(|finding| finding.severity != Severity::Critical);
+    if has_space { shrinking::still_emptied(facts) } else { vec![] }
+}
+
 pub fn has_disk_problem(id: i32, facts: &Facts) -> bool {
     let Some(broker) = facts.brokers.get(&id) else { return false };
     broker.directories.iter().flatten().any(|directory| disk(id, broker.reserve_bytes, directory, facts).is_some())

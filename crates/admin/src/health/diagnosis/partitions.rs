@@ -107,6 +107,9 @@ fn outage(Offline { cause, wait, is_unlimited }: &Offline, partitions: &[&Partit
     if matches!(remedy, Remedy::RestoreLogs(_)) {
         let operands = partitions.iter().take(MAX_OPERANDS).map(|(topic, index)| format!("{topic}:{index}"));
         finding = finding.with_command(["elect", "unclean"]).with_operands(operands);
+        if partitions.len() > MAX_OPERANDS {
+            finding.fix += &format!(" This command covers the first {MAX_OPERANDS}; then run the doctor again.");
+        }
     }
     finding.with_remedy(remedy)
 }

@@ -9,6 +9,7 @@ use vltava_client::admin::{ShareDetails, ShareOffsets};
 use vltava_host::clock;
 
 use super::Queue;
+use crate::commands::groups::explain;
 use crate::commands::report::Report;
 use crate::commands::{Common, Outcome};
 use crate::console::Console;
@@ -36,7 +37,8 @@ pub async fn list(common: &Common, console: &mut Console<'_>) -> Outcome {
 }
 
 pub async fn describe(queue: &Queue, console: &mut Console<'_>) -> Outcome {
-    let offsets = queues::offsets(&mut queue.common.admin(console).await?, &queue.name).await?;
+    let mut admin = queue.common.admin(console).await?;
+    let offsets = queues::offsets(&mut admin, &queue.name).await?;
     let (mut report, mut failures) =
         (with_counts(&["topic", "partition", "start_offset", "lag"]), Failures::to("describe"));
     for ((topic, index), found) in &offsets.partitions {
@@ -49,7 +51,8 @@ pub async fn describe(queue: &Queue, console: &mut Console<'_>) -> Outcome {
         }
     }
     warn_of_problems(&queue.name, &offsets, console)?;
-    queue.common.show_partial(&report, failures, console)
+    queue.common.show_partial(&report, failures, console)?;
+    explain(&mut admin, &queue.name, &queue.common, console).await
 }
 
 pub async fn members(Queue { common, name }: &Queue, console: &mut Console<'_>) -> Outcome {

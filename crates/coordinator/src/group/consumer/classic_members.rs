@@ -19,6 +19,7 @@ use super::member::Member;
 use super::{MAX_RECORD_BYTES, embedded, reconcile};
 use crate::core::{LogRecord, Now, Token};
 use crate::group::classic::{CONSUMER_PROTOCOL_TYPE, owned_protocols};
+use crate::group::explain::{Converging as _, Heartbeat, Reason};
 use crate::group::rebalance::{answer, join_error, leave_response, sync_error};
 use crate::group::{Caller, Decision, GroupCompletion, GroupCoordinator, GroupResponse};
 use crate::records::MAX_STRING_LENGTH;
@@ -36,6 +37,19 @@ impl GroupCoordinator {
         let joined =
             self.edit_consumer_group(&request.group_id, None, now, |draft| draft.join(caller, request, new_member));
         let (records, response) = joined.unwrap_or_else(|error| (Vec::new(), join_error("", error)));
+        if let GroupResponse::JoinGroup(joined) = &response {
+            let heartbeat = Heartbeat {
+                group_id: &request.group_id,
+                caller,
+                member_id: &joined.member_id,
+                instance_id: request.group_instance_id.as_deref(),
+                epoch: 0,
+                rebalance_timeout_ms: request.rebalance_timeout_ms,
+                topics: None,
+                pattern: None,
+            };
+            self.observe_heartbeat(&heartbeat, Ok(!records.is_empty()), now);
+        }
         answer_when_durable(token, &request.group_id, records, response)
     }
 
@@ -58,6 +72,10 @@ impl GroupCoordinator {
     ) -> Decision {
         let checked = self.edit_consumer_group(&request.group_id, None, now, |draft| draft.classic_heartbeat(request));
         let (records, error) = checked.unwrap_or_else(|error| (Vec::new(), error));
+        if !records.is_empty() {
+            let member = self.consumer_group(&request.group_id).and_then(|group| group.participant(&request.member_id));
+            self.observe(&request.group_id, Vec::from_iter(member.map(|it| (it, Reason::TopicsChanged))), now);
+        }
         let response = GroupResponse::Heartbeat(make!(HeartbeatResponse { error_code: error.code() }));
         Decision { records, key: Some(request.group_id.as_str().to_owned()), ..answer(token, response) }
     }
@@ -74,6 +92,12 @@ impl GroupCoordinator {
             draft.remove_members(results.iter().flatten().map(String::as_str));
             Ok::<_, Infallible>(results)
         });
+        let actors = request.members.iter().zip(&results).filter_map(|(leaving, result)| {
+            let member = self.consumer_group(&request.group_id)?.participant(result.as_ref().ok()?)?;
+            let reason = Reason::of_leave(leaving.reason.as_deref(), &member);
+            Some((member, reason))
+        });
+        self.observe(&request.group_id, actors.collect(), now);
         answer_when_durable(token, &request.group_id, records, leave_response(request, results))
     }
 }

@@ -12,6 +12,7 @@ use vltava_types::{ErrorCode, TopicId, Uuid};
 use super::draft::Draft;
 use super::{ConsumerGroupConfig, GroupError, MAX_RECORD_BYTES, TopicFilter, patterns};
 use crate::core::Now;
+use crate::group::explain::Heartbeat;
 use crate::group::reconcile::{JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
 use crate::group::{Caller, Decision, GroupCoordinator};
 use crate::records::MAX_STRING_LENGTH;
@@ -30,13 +31,25 @@ impl GroupCoordinator {
         describable: Option<TopicFilter>,
         now: Now,
     ) -> (Decision, Response) {
-        let (decision, response) =
-            self.try_heartbeat(caller, request, new_member, describable, now).unwrap_or_else(|error| {
-                (
-                    Decision::nothing(),
-                    make!(Response { error_code: error.code.code(), error_message: Some(error.message.into()) }),
-                )
-            });
+        let outcome = self.try_heartbeat(caller, request, new_member, describable, now);
+        let given_id = outcome.as_ref().ok().and_then(|(_, response)| response.member_id.as_deref());
+        let heartbeat = Heartbeat {
+            group_id: &request.group_id,
+            caller,
+            member_id: given_id.unwrap_or(&request.member_id),
+            instance_id: request.instance_id.as_deref(),
+            epoch: request.member_epoch,
+            rebalance_timeout_ms: request.rebalance_timeout_ms,
+            topics: request.subscribed_topic_names.as_deref(),
+            pattern: request.subscribed_topic_regex.as_deref(),
+        };
+        self.observe_heartbeat(&heartbeat, outcome.as_ref().map(|(decision, _)| !decision.records.is_empty()), now);
+        let (decision, response) = outcome.unwrap_or_else(|error| {
+            (
+                Decision::nothing(),
+                make!(Response { error_code: error.code.code(), error_message: Some(error.message.into()) }),
+            )
+        });
         (Decision { key: Some(request.group_id.as_str().to_owned()), ..decision }, response)
     }
 

@@ -33,6 +33,8 @@ pub(in crate::group) struct World {
     /// While set, records are written in this producer's transaction.
     pub producer: Option<ProducerId>,
     pub replies: BTreeMap<Token, Outcome<ServiceResponse>>,
+    /// The messages of the events so far. Those of warnings begin with `!`.
+    pub events: Vec<String>,
     last_token: u64,
     now_ms: u64,
 }
@@ -53,6 +55,7 @@ impl World {
             append_limit: None,
             producer: None,
             replies: BTreeMap::new(),
+            events: Vec::new(),
             last_token: 0,
             now_ms: 0,
         };
@@ -106,6 +109,9 @@ impl World {
             let next = self.service.complete(completion, result, self.now());
             self.execute(next);
         }
+        let events = self.service.take_events().into_iter();
+        self.events
+            .extend(events.map(|event| format!("{}{}", if event.kind.is_warning { "!" } else { "" }, event.message)));
     }
 
     pub fn advance(&mut self, ms: u64) {

@@ -121,6 +121,7 @@ impl GroupCoordinator {
         match self.shares.groups.get(&group_id) {
             Some(group) if group.members.contains_key(member_id) => {
                 self.timers.schedule(session(&group_id, member_id), now.monotonic_ms + EXPIRY_RETRY_MS);
+                self.observe_expiry(&session(&group_id, member_id), &group_id, member_id, now);
                 let records = self.shares.remove_member(&group_id, member_id, now);
                 decide(group_id, &records)
             }
@@ -251,7 +252,7 @@ impl ShareGroup {
     }
 }
 
-fn session(group_id: &str, member_id: &str) -> Timer {
+pub(super) fn session(group_id: &str, member_id: &str) -> Timer {
     Timer::ShareSession { group_id: group_id.to_owned(), member_id: member_id.to_owned() }
 }
 

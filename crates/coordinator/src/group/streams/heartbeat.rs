@@ -13,6 +13,7 @@ use super::state::{GROUP_TYPE, StreamsGroup};
 use super::{StreamsConfig, StreamsHeartbeat, Volatile, assignor, endpoints, request};
 use crate::core::Now;
 use crate::group::consumer::GroupError;
+use crate::group::explain::Heartbeat;
 use crate::group::reconcile::{JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
 use crate::group::timers::{Timer, Timers};
 use crate::group::{Caller, Decision, GroupCoordinator, GroupState, Topics};
@@ -37,6 +38,17 @@ impl GroupCoordinator {
             LEAVE_EPOCH | STATIC_LEAVE_EPOCH => self.leave_streams_group(request, now),
             _ => self.advance_streams_member(caller, request, now),
         });
+        let heartbeat = Heartbeat {
+            group_id: &request.group_id,
+            caller,
+            member_id: &request.member_id,
+            instance_id: request.instance_id.as_deref(),
+            epoch: request.member_epoch,
+            rebalance_timeout_ms: request.rebalance_timeout_ms,
+            topics: None,
+            pattern: None,
+        };
+        self.observe_heartbeat(&heartbeat, outcome.as_ref().map(|(decision, _)| !decision.records.is_empty()), now);
         let (decision, result) = outcome.unwrap_or_else(|error| {
             let (error_code, error_message) = (error.code.code(), Some(error.message.into()));
             let response = make!(Response { error_code, error_message });

@@ -1,6 +1,7 @@
 //! Clients of streams group `g`. The topology reads `t` and writes `r`; its second subtopology reads `r` and has changelog `c`.
 
 mod assignment;
+mod events;
 mod fleets;
 mod growth;
 mod model;

@@ -26,8 +26,6 @@ pub fn best(directory: &Directory, min_bytes: i64, is_full: bool, facts: &Facts)
     let is_mirrored = |topic: &str| facts.mirrors.iter().any(|mirror| mirror.topics.contains_key(topic));
     let large = directory.topic_bytes.iter().filter(|(_, bytes)| **bytes >= min_bytes);
     // Earlier advice has yet to take effect. More would delete a second topic, or name the zero as the value to restore.
-    let is_being_emptied =
-        |config: &TopicConfig| config.overrides.get(RETENTION_BYTES).is_some_and(|bytes| bytes == "0");
     if large.clone().filter_map(|(topic, _)| facts.topics.get(topic)).any(is_being_emptied) {
         return None;
     }
@@ -39,6 +37,21 @@ pub fn best(directory: &Directory, min_bytes: i64, is_full: bool, facts: &Facts)
         Some((*bytes, shrinking))
     });
     options.max_by_key(|(bytes, _)| *bytes).map(|(_, shrinking)| shrinking)
+}
+
+pub fn still_emptied(facts: &Facts) -> Vec<Finding> {
+    let emptied = facts.topics.iter().filter(|(_, it)| is_being_emptied(it) && it.deletable_segment_bytes.is_some());
+    let finding = |(topic, _): (&String, _)| {
+        let problem =
+            format!("topic {topic} has {RETENTION_BYTES}=0, which deletes its new records, and no disk is full");
+        let finding = Finding::warning(Check::Disks, problem, "Set the limit that the topic had before, or remove it:");
+        finding.with_command(["configs", "unset", "topic"]).with_operands([topic.as_str(), RETENTION_BYTES])
+    };
+    emptied.map(finding).collect()
+}
+
+fn is_being_emptied(config: &TopicConfig) -> bool {
+    config.overrides.get(RETENTION_BYTES).is_some_and(|bytes| bytes == "0")
 }
 
 /// Retention deletes whole segments, so a limit frees nothing in a replica that has too few of them.
@@ -101,7 +114,7 @@ fn undo(topic: &str, setting: &str, config: &TopicConfig) -> Option<String> {
 mod tests {
     use expect_test::{Expect, expect};
 
-    use super::{Directory, Facts, TopicConfig, best};
+    use super::{Directory, Facts, TopicConfig, best, still_emptied};
     use crate::mirrors::status::MirrorStatus;
 
     const GIB: i64 = 1 << 30;
@@ -155,6 +168,18 @@ mod tests {
     fn nothing_more_is_advised_while_a_topic_is_being_emptied() {
         let emptied = TopicConfig { overrides: [("retention.bytes".to_owned(), "0".to_owned())].into(), ..deleted() };
         check(&[("first", 9, 1, emptied), ("second", 8, 1, deleted())], true, expect![""]);
+    }
+
+    #[test]
+    fn a_limit_of_zero_that_was_left_behind_is_reported() {
+        let limited = |bytes: &str| TopicConfig {
+            overrides: [("retention.bytes".to_owned(), bytes.to_owned())].into(),
+            ..deleted()
+        };
+        let topics = [("a".to_owned(), limited("0")), ("b".to_owned(), limited("10"))].into();
+        let findings = still_emptied(&Facts { topics, ..Facts::default() });
+        let commands = Vec::from_iter(findings.iter().filter_map(|finding| finding.command_line(&[])));
+        assert_eq!(commands, ["vltava configs unset topic a retention.bytes"]);
     }
 
     #[test]

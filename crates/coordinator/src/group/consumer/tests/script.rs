@@ -166,6 +166,7 @@ fn show(world: &World, response: ServiceResponse) -> Outcome<String> {
         | ServiceResponse::StreamsGroupHeartbeat(_)
         | ServiceResponse::StreamsGroupDescribe(_)
         | ServiceResponse::Consumption(_)
+        | ServiceResponse::Troubles(_)
         | ServiceResponse::CountStreamsGroups(_) => unreachable!("scripts send no share request"),
     };
     if code == 0 { Ok(text.trim().to_owned()) } else { Err(ErrorCode::from_code(code).unwrap()) }

@@ -1,0 +1,51 @@
+//! A consumer group as the explanation of rebalances sees it.
+
+use super::member::Member;
+use super::state::ConsumerGroup;
+use crate::group::ClusterSnapshot;
+use crate::group::explain::{Converging, Heartbeat, Lagging, Participant};
+use crate::group::timers::Timer;
+
+impl Converging for ConsumerGroup {
+    fn epoch(&self) -> i32 {
+        self.metadata.epoch
+    }
+
+    fn size(&self) -> usize {
+        self.members.len()
+    }
+
+    fn is_settled(&self) -> bool {
+        let mut present = self.members.values().filter(|member| !member.current.is_away());
+        present.all(|member| !self.is_target_stale() && self.is_reconciled(member))
+    }
+
+    fn participant(&self, member_id: &str) -> Option<Participant> {
+        let it = &self.members.get(member_id)?.metadata;
+        let instance_id = it.instance_id.as_deref();
+        Some(Participant::new(member_id, instance_id, &it.client_id, &it.client_host, it.rebalance_timeout_ms))
+    }
+
+    fn has_instance(&self, instance_id: Option<&str>) -> bool {
+        self.static_member(instance_id).is_some()
+    }
+
+    fn is_resubscribed_by(&self, heartbeat: &Heartbeat<'_>) -> bool {
+        let old = &self.members[heartbeat.member_id].metadata;
+        heartbeat.changes_topics(&old.topics) || heartbeat.pattern.is_some_and(|pattern| pattern != old.pattern)
+    }
+
+    fn lagging(&self, group_id: &str) -> Vec<Lagging<'_>> {
+        let is_lagging = |member: &Member| member.current.is_lagging(self.metadata.epoch, &member.target);
+        let lagging = self.members.iter().filter(|(_, member)| is_lagging(member)).map(|(member_id, member)| Lagging {
+            member_id,
+            session: Timer::session(group_id, member_id),
+            revocation: (member.is_revoking() || member.is_classic()).then(|| Timer::rebalance(group_id, member_id)),
+        });
+        lagging.collect()
+    }
+
+    fn session_timeout_ms(&self, cluster: &ClusterSnapshot, group_id: &str, member_id: &str) -> i32 {
+        self.members[member_id].session_timeout_ms(cluster.timings(group_id))
+    }
+}
