@@ -23,7 +23,8 @@ export function topicPage(view) {
     offers.purge && changeButton("Purge records", () => purgeRecords(name, view.parameters.partition, () => content.restart?.()), { class: "danger" }),
     offers.produce && changeButton("Produce record", () => produceRecord(name, offers, () => content.refresh?.()), { class: "primary" }),
   ]);
-  return [heading(name, { parent: "Topics", actions }), navigation, content];
+  const events = h("a", { href: href("events", { topic: name }) }, "Events");
+  return [heading(name, { parent: "Topics", actions: [events, actions] }), navigation, content];
 }
 
 function partitionsTab(view) {

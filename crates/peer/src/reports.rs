@@ -1,10 +1,12 @@
-//! Reads what a node reports about its own health. The call is rare, so it opens its own data connection.
+//! Reads what a node reports about its own health, and its events. The calls are rare, so each opens its own data
+//! connection.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tonic::{Code, Request, Response, Status};
+use vltava_host::task;
 
 use crate::client::{Destination, NodeChannel, unary};
 use crate::server::Routes;
@@ -12,11 +14,16 @@ use crate::{CallError, MAX_MESSAGE_BYTES, Plane};
 
 use messages::reports_client::ReportsClient;
 use messages::reports_server::{Reports, ReportsServer};
-use messages::{ReadRequest, ReadResponse};
+use messages::{ReadEventsRequest, ReadRequest, ReadResponse};
 
 pub trait ReportsHandler: Send + Sync + 'static {
     /// This node's encoded report. Does not block.
     fn report(&self) -> Bytes;
+
+    /// Answers an encoded request for this node's events, unless it records none. It may compute for milliseconds.
+    fn events(&self, _request: &[u8]) -> Option<Bytes> {
+        None
+    }
 }
 
 /// Adds the service to the data plane.
@@ -26,14 +33,26 @@ pub fn add_routes(routes: Routes, handler: Arc<dyn ReportsHandler>) -> Routes {
 
 /// `None` for a release without the service.
 pub async fn read(to: &impl Destination, deadline: Duration) -> Result<Option<Bytes>, CallError> {
-    let mut client = ReportsClient::new(NodeChannel::new(to, Plane::Data)).max_decoding_message_size(MAX_MESSAGE_BYTES);
-    let call = |request| async move {
-        match client.read(request).await {
-            Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
-            answer => answer.map(|response| response.map(|response| Some(response.json))),
-        }
-    };
-    unary(deadline, ReadRequest {}, call).await
+    let mut client = client(to);
+    unary(deadline, ReadRequest {}, |request| async move { if_supported(client.read(request).await) }).await
+}
+
+/// `None` for a release without events.
+pub async fn read_events(to: &impl Destination, json: Bytes, deadline: Duration) -> Result<Option<Bytes>, CallError> {
+    let mut client = client(to);
+    let call = |request| async move { if_supported(client.read_events(request).await) };
+    unary(deadline, ReadEventsRequest { json }, call).await
+}
+
+fn client(to: &impl Destination) -> ReportsClient<NodeChannel> {
+    ReportsClient::new(NodeChannel::new(to, Plane::Data)).max_decoding_message_size(MAX_MESSAGE_BYTES)
+}
+
+fn if_supported(answer: Result<Response<ReadResponse>, Status>) -> Result<Response<Option<Bytes>>, Status> {
+    match answer {
+        Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
+        answer => answer.map(|response| response.map(|response| Some(response.json))),
+    }
 }
 
 struct Service(Arc<dyn ReportsHandler>);
@@ -42,6 +61,12 @@ struct Service(Arc<dyn ReportsHandler>);
 impl Reports for Service {
     async fn read(&self, _: Request<ReadRequest>) -> Result<Response<ReadResponse>, Status> {
         Ok(Response::new(ReadResponse { json: self.0.report() }))
+    }
+
+    async fn read_events(&self, request: Request<ReadEventsRequest>) -> Result<Response<ReadResponse>, Status> {
+        let handler = Arc::clone(&self.0);
+        let json = task::blocking(move || handler.events(&request.into_inner().json)).await;
+        json.map(|json| Response::new(ReadResponse { json })).ok_or_else(|| Status::unimplemented("no events"))
     }
 }
 

@@ -15,9 +15,10 @@ use vltava_protocol::messages::alter_client_quotas_request::{EntryData, OpData};
 use vltava_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse, alter_client_quotas_response};
 use vltava_types::ErrorCode;
 
+use crate::api::RequestContext;
 use crate::api::describe_client_quotas::IP;
 use crate::api::request::access::{Access, AccessContext};
-use crate::api::request::audit::Change;
+use crate::api::request::audit::change::{Change, QUOTAS_CHANGED};
 use crate::api::request::refused::{error_fields, refuse};
 use crate::api::request::security_changes::{decide, merge};
 
@@ -79,7 +80,11 @@ fn shows(image: &ClusterImage, alteration: &QuotaAlteration) -> bool {
 }
 
 /// For example `set producer_byte_rate=1024 for the default client-id, user alice`.
-fn changes(request: &AlterClientQuotasRequest, response: &AlterClientQuotasResponse) -> Vec<Change> {
+fn changes(
+    context: &RequestContext<'_>,
+    request: &AlterClientQuotasRequest,
+    response: &AlterClientQuotasResponse,
+) -> Vec<Change> {
     let codes = response.entries.iter().map(|entry| {
         let parts = entry.entity.iter().map(|part| (part.entity_type.as_str(), part.entity_name.as_deref()));
         (parts.collect::<Parts<'_>>(), entry.error_code)
@@ -98,9 +103,25 @@ fn changes(request: &AlterClientQuotasRequest, response: &AlterClientQuotasRespo
             .iter()
             .map(|(kind, name)| name.map_or(format!("the default {kind}"), |name| format!("{kind} {name}")));
         let description = format!("{operations} for {}", names.collect::<Vec<_>>().join(", "));
-        Some(Change { description, error_code: *codes.get(&parts)? })
+        let change = Change::new(QUOTAS_CHANGED, description, *codes.get(&parts)?);
+        Some(entry.ops.iter().fold(change, |change, operation| {
+            let before = stored(&context.image, &parts, operation);
+            let [before, after] = [before, (!operation.remove).then_some(operation.value)]
+                .map(|value| Some(value.map_or("none".to_owned(), |value| value.to_string())));
+            change.with_value(&operation.key, before, after)
+        }))
     });
     changes.collect()
+}
+
+/// The quota that an operation is about.
+fn stored(image: &ClusterImage, parts: &Parts<'_>, operation: &OpData) -> Option<f64> {
+    let operations = std::slice::from_ref(operation);
+    if parts.contains_key(IP) {
+        return image.client_quotas.ip_rate(&ips::read(parts, operations).ok()??.address).map(f64::from);
+    }
+    let values = image.client_quotas.get(&read(image, parts, operations).ok()?.entity)?;
+    values.get(&QuotaKey::from_name(&operation.key)?).map(|value| value.0)
 }
 
 fn parts(entry: &EntryData) -> Parts<'_> {

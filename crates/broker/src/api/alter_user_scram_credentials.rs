@@ -14,8 +14,9 @@ use vltava_protocol::messages::alter_user_scram_credentials_response::AlterUserS
 use vltava_protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
 use vltava_security::sasl;
 
+use crate::api::RequestContext;
 use crate::api::request::access::{Access, AccessContext};
-use crate::api::request::audit::Change;
+use crate::api::request::audit::change::{Change, USER_CHANGED};
 use crate::api::request::refused::{error_fields, refuse};
 use crate::api::request::security_changes::decide;
 
@@ -44,14 +45,18 @@ pub async fn handle(
     decided.await.map_or_else(|error| fail(&request, error), |results| respond(&results))
 }
 
-fn changes(request: &AlterUserScramCredentialsRequest, response: &AlterUserScramCredentialsResponse) -> Vec<Change> {
+fn changes(
+    _: &RequestContext<'_>,
+    request: &AlterUserScramCredentialsRequest,
+    response: &AlterUserScramCredentialsResponse,
+) -> Vec<Change> {
     let codes: BTreeMap<_, _> = response.results.iter().map(|result| (&result.user, result.error_code)).collect();
     let deletions = request.deletions.iter().map(|it| ("delete", &it.name, it.mechanism));
     let upsertions = request.upsertions.iter().map(|it| ("set", &it.name, it.mechanism));
     let changes = deletions.chain(upsertions).filter_map(|(verb, user, code)| {
         let mechanism = ScramMechanism::from_code(code).map_or("unknown", ScramMechanism::name);
         let description = format!("{verb} the {mechanism} credential of user {user}");
-        Some(Change { description, error_code: *codes.get(user)? })
+        Some(Change::new(USER_CHANGED, description, *codes.get(user)?))
     });
     changes.collect()
 }

@@ -9,9 +9,10 @@ use vltava_protocol::messages::create_acls_response::AclCreationResult;
 use vltava_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
 use vltava_types::ErrorCode;
 
+use crate::api::RequestContext;
 use crate::api::describe_acls::check_authorizer;
 use crate::api::request::access::{Access, AccessContext};
-use crate::api::request::audit::Change;
+use crate::api::request::audit::change::{ACLS_CHANGED, Change};
 use crate::api::request::refused::{error_fields, refuse};
 use crate::api::request::security_changes::{decide, merge};
 
@@ -46,10 +47,10 @@ async fn create(
     Ok(merge(&items, decided.await))
 }
 
-fn changes(request: &CreateAclsRequest, response: &CreateAclsResponse) -> Vec<Change> {
+fn changes(_: &RequestContext<'_>, request: &CreateAclsRequest, response: &CreateAclsResponse) -> Vec<Change> {
     let changes = request.creations.iter().zip(&response.results).map(|(creation, result)| {
         let description = read(creation).map_or("create an invalid ACL".to_owned(), |acl| format!("create ACL {acl}"));
-        Change { description, error_code: result.error_code }
+        Change::new(ACLS_CHANGED, description, result.error_code)
     });
     changes.collect()
 }

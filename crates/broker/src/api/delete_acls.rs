@@ -9,9 +9,10 @@ use vltava_protocol::messages::delete_acls_response::{DeleteAclsFilterResult, De
 use vltava_protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
 use vltava_types::ErrorCode;
 
+use crate::api::RequestContext;
 use crate::api::describe_acls::check_authorizer;
 use crate::api::request::access::{Access, AccessContext};
-use crate::api::request::audit::Change;
+use crate::api::request::audit::change::{ACLS_CHANGED, Change};
 use crate::api::request::refused::{error_fields, refuse};
 use crate::api::request::security_changes::{decide, merge};
 
@@ -45,20 +46,20 @@ async fn delete(context: &AccessContext<'_>, filters: &[DeleteAclsFilter]) -> Re
 }
 
 /// Each deleted ACL, and each filter that failed.
-fn changes(request: &DeleteAclsRequest, response: &DeleteAclsResponse) -> Vec<Change> {
+fn changes(_: &RequestContext<'_>, request: &DeleteAclsRequest, response: &DeleteAclsResponse) -> Vec<Change> {
     let mut changes = vec![];
     for (filter, result) in request.filters.iter().zip(&response.filter_results) {
         let error_code = result.error_code;
         if error_code != ErrorCode::None.code() {
             let filter = read(filter).map_or("an invalid filter".to_owned(), |filter| format!("{filter:?}"));
-            changes.push(Change { description: format!("delete the ACLs of {filter}"), error_code });
+            changes.push(Change::new(ACLS_CHANGED, format!("delete the ACLs of {filter}"), error_code));
         }
         let deleted = result.matching_acls.iter().flat_map(|acl| {
             let DeleteAclsMatchingAcl { resource_type, resource_name, pattern_type, principal, host, .. } = acl;
             let (operation, permission) = (acl.operation, acl.permission_type);
             AclBinding::from_codes(*resource_type, resource_name, *pattern_type, principal, host, operation, permission)
         });
-        changes.extend(deleted.map(|acl| Change { description: format!("delete ACL {acl}"), error_code }));
+        changes.extend(deleted.map(|acl| Change::new(ACLS_CHANGED, format!("delete ACL {acl}"), error_code)));
     }
     changes
 }

@@ -1,6 +1,7 @@
 //! DeleteRecords: advances the log start offset. Responds once every replica that could become leader has durably
 //! advanced its own, so neither an election nor a crash brings deleted records back.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::join_all;
@@ -24,11 +25,11 @@ use crate::topic_creation::is_internal;
 /// The special offset that deletes everything below the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 
-pub const ACCESS: Access<DeleteRecordsRequest> =
-    Access::per_resource(&[(Operation::Delete, ResourceType::Topic)]).audited(changes::delete_records);
+pub const ACCESS: Access<DeleteRecordsRequest> = Access::per_resource(&[(Operation::Delete, ResourceType::Topic)]);
 
 pub async fn handle(context: &AccessContext<'_>, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
     let deadline = Instant::now() + timeout(request.timeout_ms);
+    let (pending, starts) = (context.begin_change(), log_start_offsets(context, &request));
     let entries = request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|asked| (topic.name.as_str(), asked.partition_index, asked.offset))
     });
@@ -49,7 +50,23 @@ pub async fn handle(context: &AccessContext<'_>, request: DeleteRecordsRequest) 
         });
         make!(DeleteRecordsTopicResult { name: name.into(), partitions: join_all(partitions).await })
     });
-    make!(DeleteRecordsResponse { topics: join_all(topics).await })
+    let response = make!(DeleteRecordsResponse { topics: join_all(topics).await });
+    pending.finish(&changes::delete_records(&starts, &response));
+    response
+}
+
+fn log_start_offsets<'a>(
+    context: &RequestContext<'_>,
+    request: &'a DeleteRecordsRequest,
+) -> BTreeMap<(&'a str, i32), Offset> {
+    let starts = request.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().filter_map(move |asked| {
+            let (topic_id, partition) = (context.image.topic_id(&topic.name)?, PartitionIndex(asked.partition_index));
+            let replica = context.broker.replicas.partition(TopicPartition { topic_id, partition })?;
+            Some(((topic.name.as_str(), asked.partition_index), replica.log_start_offset()))
+        })
+    });
+    starts.collect()
 }
 
 async fn delete(

@@ -10,6 +10,7 @@ pub(crate) mod error_codes;
 pub(super) mod grants;
 pub(crate) mod memory;
 pub(super) mod mutation_quota;
+pub(super) mod offset_resets;
 pub(super) mod refused;
 pub(super) mod repeats;
 pub(crate) mod routing;

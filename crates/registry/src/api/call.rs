@@ -9,8 +9,9 @@ use axum::http::request::Parts;
 use axum::http::{Method, Uri};
 use bytes::Bytes;
 use vltava_acl::{Operation, Requester};
-use vltava_host::task;
+use vltava_host::{events, task};
 use vltava_security::{AUDIT, Principal};
+use vltava_types::event::{Category, Event, EventKind};
 
 use super::input::{self, Query};
 use crate::Registry;
@@ -21,6 +22,8 @@ use crate::error::{Code, Result};
 use crate::reader::{LEASE, Reader};
 use crate::records::Record;
 use crate::state::{State, Visible};
+
+const SCHEMAS_CHANGED: EventKind = EventKind::info("schemas-changed", Category::Change);
 
 #[derive(Clone)]
 pub struct Call {
@@ -171,8 +174,11 @@ impl Call {
     }
 
     fn audit(&self, outcome: &str, event: &str) {
+        let (principal, change) = (self.principal.as_str(), format!("{} {}", self.method, self.uri));
+        let message = format!("{principal} at {}: schema registry {event} by {change}", self.peer.ip());
+        let recorded = Event::new(SCHEMAS_CHANGED, message).with_detail("principal", principal);
+        events::emit(recorded.with_detail("address", self.peer).with_detail("outcome", outcome));
         if self.registry.0.host.is_audited() {
-            let (principal, change) = (self.principal.as_str(), format!("{} {}", self.method, self.uri));
             tracing::info!(target: AUDIT, principal, peer = %self.peer, api = "SchemaRegistry", change, outcome, "{event}");
         }
     }

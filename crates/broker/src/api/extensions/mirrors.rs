@@ -12,7 +12,7 @@ use vltava_protocol::messages::TaggedFields;
 use vltava_types::ErrorCode;
 
 use crate::api::request::access::AccessContext;
-use crate::api::request::audit::Change;
+use crate::api::request::audit::change::{Change, OPERATION_REQUESTED};
 
 pub const PERMISSIONS: [(Operation, ResourceType); 2] =
     [(Operation::Alter, ResourceType::Cluster), (Operation::DescribeConfigs, ResourceType::Cluster)];
@@ -39,7 +39,7 @@ pub fn audit_result<T>(context: &AccessContext<'_>, description: String, result:
         Err(failure) if failure.is_retriable => ErrorCode::RequestTimedOut,
         Err(_) => ErrorCode::InvalidRequest,
     };
-    context.record_change(&Change { description, error_code: error.code() });
+    context.record_changes(&[Change::new(OPERATION_REQUESTED, description, error.code())]);
 }
 
 fn authorize(context: &AccessContext<'_>, fields: &TaggedFields) -> Result<Request, Failure> {

@@ -30,8 +30,8 @@ use crate::topic_creation::SCHEMAS_TOPIC;
 type Check<R> = fn(&AccessContext<'_>, &R) -> Result<(), ErrorCode>;
 /// Builds the response to a denied request of some version.
 type Refuse<R> = fn(i16, R, ErrorCode) -> <R as RequestResponsePair>::Response;
-/// Describes what a request has changed or failed to change.
-type Describe<R> = fn(&R, &<R as RequestResponsePair>::Response) -> Vec<Change>;
+/// Describes what a request has changed or failed to change. The context's image is from before the request.
+type Describe<R> = fn(&RequestContext<'_>, &R, &<R as RequestResponsePair>::Response) -> Vec<Change>;
 type Permissions = &'static [(Operation, ResourceType)];
 
 /// The declaration of what an API authorizes.
@@ -73,7 +73,7 @@ impl<R: RequestResponsePair + Clone> Access<R> {
         Self { per_resource, ..self }
     }
 
-    /// The API is administrative: its changes go to the audit log.
+    /// The API is administrative: its changes become events, and go to the audit log.
     pub const fn audited(self, changes: Describe<R>) -> Self {
         Self { changes: Some(changes), ..self }
     }
@@ -123,11 +123,10 @@ impl<R: RequestResponsePair + Clone> Access<R> {
             Ok(request) => request,
             Err(denied) => return denied,
         };
-        let describe = self.changes.filter(|_| context.broker.is_audited);
-        let audit = describe.map(|describe| (describe, request.clone(), PendingChange::new(context.origin())));
+        let audit = self.changes.map(|describe| (describe, request.clone(), context.begin_change()));
         let response = handler(request).await;
         if let Some((describe, request, pending)) = audit {
-            pending.finish(&describe(&request, &response));
+            pending.finish(&describe(context, &request, &response));
         }
         response
     }
@@ -225,10 +224,12 @@ impl<'a> AccessContext<'a> {
         }))
     }
 
-    pub(crate) fn record_change(&self, change: &Change) {
-        if self.broker.is_audited {
-            audit::record_change(self.origin(), change);
-        }
+    pub(crate) fn record_changes(&self, changes: &[Change]) {
+        self.begin_change().finish(changes);
+    }
+
+    pub(crate) fn begin_change(&self) -> PendingChange<'a> {
+        PendingChange::new(self.origin(), self.broker.is_audited)
     }
 
     const fn origin(&self) -> audit::Origin<'a> {

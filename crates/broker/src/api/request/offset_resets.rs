@@ -1,0 +1,81 @@
+//! Tells the resets of a group's offsets from its consumers' commits, and records them.
+//!
+//! A tool commits without membership, as a consumer with assigned partitions does. Such a commit counts as a reset if it
+//! moves an offset backwards, or if it has the default client id of an admin client.
+
+use std::collections::BTreeMap;
+
+use vltava_coordinator::Outcome;
+use vltava_protocol::make;
+use vltava_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use vltava_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
+use vltava_types::ErrorCode;
+
+use crate::api::request::access::AccessContext;
+use crate::api::request::audit::change::{Change, OFFSETS_RESET};
+
+/// Runs `commit`. The request's topics must carry their names and ids.
+pub async fn observe<F: Future<Output = Outcome<OffsetCommitResponse>>>(
+    context: &AccessContext<'_>,
+    request: OffsetCommitRequest,
+    commit: impl FnOnce(OffsetCommitRequest) -> F,
+) -> Outcome<OffsetCommitResponse> {
+    if request.generation_id_or_member_epoch >= 0 || !request.member_id.is_empty() {
+        return commit(request).await;
+    }
+    let topics = request.topics.iter().map(|topic| {
+        let partition_indexes = topic.partitions.iter().map(|partition| partition.partition_index).collect();
+        make!(OffsetFetchRequestTopics { name: topic.name.clone(), topic_id: topic.topic_id, partition_indexes })
+    });
+    let group = request.group_id.clone();
+    let asked = make!(OffsetFetchRequestGroup { group_id: group.clone(), topics: Some(topics.collect()) });
+    let fetched = context.broker.groups.offset_fetch(asked).await.map(|group| group.topics).unwrap_or_default();
+    let mut offsets = BTreeMap::new();
+    for topic in &fetched {
+        let committed = topic.partitions.iter().filter(|it| it.committed_offset >= 0);
+        offsets.extend(committed.map(|it| ((topic.name.as_str(), it.partition_index), it.committed_offset)));
+    }
+    let mut changes = vec![];
+    let action = format!("reset offsets of group {:.249} for", group.as_str());
+    for topic in &request.topics {
+        for partition in &topic.partitions {
+            let (index, after) = (partition.partition_index, partition.committed_offset);
+            let before = offsets.get(&(topic.name.as_str(), index)).copied();
+            if is_reset(context.client_id.unwrap_or_default(), before, after) {
+                let change = Change::unaudited(OFFSETS_RESET, String::new(), ErrorCode::None.code());
+                let before = before.map_or("none".to_owned(), |offset| offset.to_string());
+                let change = change.of_partition(&action, &topic.name, index).of_group(&group);
+                changes.push(change.with_value(
+                    format_args!("partition {index}:"),
+                    Some(before),
+                    Some(after.to_string()),
+                ));
+            }
+        }
+    }
+    let response = commit(request).await?;
+    let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
+    if results.any(|result| result.error_code == ErrorCode::None.code()) {
+        context.record_changes(&changes);
+    }
+    Ok(response)
+}
+
+fn is_reset(client_id: &str, before: Option<i64>, after: i64) -> bool {
+    let is_tool = client_id.starts_with("adminclient-") || ["vltava", "vltava-console"].contains(&client_id);
+    before != Some(after) && (is_tool || before > Some(after))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_reset;
+
+    #[test]
+    fn a_consumers_progress_is_no_reset() {
+        for (before, of_consumer, of_tool) in
+            [(None, false, true), (Some(4), false, true), (Some(5), false, false), (Some(6), true, true)]
+        {
+            assert_eq!((is_reset("rdkafka", before, 5), is_reset("adminclient-1", before, 5)), (of_consumer, of_tool));
+        }
+    }
+}
