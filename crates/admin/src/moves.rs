@@ -9,6 +9,7 @@ mod execution;
 pub mod placement;
 mod plan;
 pub mod rebalance;
+pub mod replication;
 mod stall;
 pub mod throttles;
 mod tracker;

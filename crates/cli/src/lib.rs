@@ -10,7 +10,6 @@
 //! [`bootstrap`] finds the cluster, and requests go through `vltava_client`. All output goes through a
 //! [`console::Console`], so that tests can read it.
 
-mod acl_names;
 pub mod bootstrap;
 pub mod commands;
 mod compat;
@@ -36,7 +35,7 @@ mod watchdog;
 mod writer;
 pub mod zookeeper;
 
-use vltava_admin::{failures, lookup, losses};
+use vltava_admin::{acl_names, failures, lookup, losses};
 
 #[allow(deprecated, reason = "exports the aliases at their released paths")]
 pub use compat::{connect, people};

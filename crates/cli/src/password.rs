@@ -28,7 +28,7 @@ fn from_stdin() -> anyhow::Result<String> {
 }
 
 /// Refuses what an editor may have added unnoticed, because the user could then not log in.
-fn only_line(text: &str) -> anyhow::Result<String> {
+pub fn only_line(text: &str) -> anyhow::Result<String> {
     let line = text.trim_end_matches(['\r', '\n']);
     ensure!(!line.is_empty(), "the password is empty");
     ensure!(!line.contains(['\r', '\n']), "the password must be the only line");

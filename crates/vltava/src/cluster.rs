@@ -5,6 +5,7 @@
 //! the parent, which then shuts the brokers down gracefully. If the parent is killed, the kernel sends them SIGTERM
 //! (see `serve`).
 
+mod apply;
 mod broker;
 mod control;
 mod directory;
@@ -132,6 +133,9 @@ pub fn bootstrap(brokers: &[Broker]) -> String {
 async fn supervise(arguments: &ClusterArguments, brokers: &mut [Broker], security: &Security) -> anyhow::Result<()> {
     let deadline = || Instant::now() + Duration::from_secs(arguments.start_timeout);
     wait_until_ready(brokers, security, deadline()).await?;
+    if let Some(file) = &arguments.apply {
+        apply::to_cluster(file, arguments, &bootstrap(brokers)).await?;
+    }
     brokers.iter_mut().try_for_each(Broker::write_pid_file)?;
     announce(arguments, brokers).await;
     let mut commands = arguments.control.then(control::commands);

@@ -1,6 +1,7 @@
 //! What lets the container image take the place of Confluent's and Debezium's: a role that the variables select, and
 //! those images' commands. A broker's variables are in `settings`.
 
+pub mod apply;
 pub mod commands;
 pub mod redpanda;
 pub mod role;

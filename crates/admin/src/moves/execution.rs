@@ -34,6 +34,9 @@ pub trait Run {
 /// What differs between a drain and a rebalance.
 #[allow(async_fn_in_trait, reason = "no generic caller needs a `Send` future")]
 pub trait Operation {
+    /// Otherwise the controller refuses a move that changes the number of replicas.
+    const CHANGES_REPLICATION_FACTOR: bool = false;
+
     /// New moves in place of those that have not started, if the operation plans in every round.
     fn replan(&self, assignment: &Assignment) -> Option<Vec<Move>>;
 
@@ -83,7 +86,8 @@ impl<O: Operation> Execution<O> {
             return Ok(());
         }
         let moves: BTreeMap<_, _> = moves.into_iter().map(|m| (m.partition, Some(m.to))).collect();
-        for (partition, outcome) in admin.alter_reassignments(&moves, false).await.map_err(cannot("move partitions"))? {
+        let outcomes = admin.alter_reassignments(&moves, O::CHANGES_REPLICATION_FACTOR).await;
+        for (partition, outcome) in outcomes.map_err(cannot("move partitions"))? {
             match outcome {
                 // The next round sees that the topic is gone.
                 Err(error) if error.code == ErrorCode::UnknownTopicOrPartition => {}

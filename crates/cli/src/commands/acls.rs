@@ -32,7 +32,7 @@ pub enum Command {
 #[derive(Debug, Args)]
 pub struct List {
     /// Only the ACLs that name this principal.
-    #[arg(long, value_parser = principal)]
+    #[arg(long, value_parser = acl_names::principal)]
     principal: Option<String>,
     #[command(flatten)]
     resources: Resources,
@@ -43,7 +43,7 @@ pub struct List {
 #[derive(Debug, Args)]
 pub struct Add {
     /// A user's name, `*` for everyone, or TYPE:NAME.
-    #[arg(value_parser = principal)]
+    #[arg(value_parser = acl_names::principal)]
     principal: String,
     /// Such as read, write, describe-configs or all.
     #[arg(required = true, value_delimiter = ',', value_parser = acl_names::operation)]
@@ -54,7 +54,7 @@ pub struct Add {
     #[arg(long, conflicts_with = "cluster")]
     prefix: bool,
     /// The client's IP address or CIDR block.
-    #[arg(long, default_value = WILDCARD, value_parser = host)]
+    #[arg(long, default_value = WILDCARD, value_parser = acl_names::host)]
     host: String,
     #[command(flatten)]
     common: Common,
@@ -63,7 +63,7 @@ pub struct Add {
 #[derive(Debug, Args)]
 pub struct Delete {
     /// A user's name, `*`, or TYPE:NAME.
-    #[arg(long, value_parser = principal)]
+    #[arg(long, value_parser = acl_names::principal)]
     principal: Option<String>,
     #[arg(long, value_parser = acl_names::operation)]
     operation: Option<Operation>,
@@ -113,9 +113,8 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
 async fn add(arguments: &Add, permission: Permission, console: &mut Console<'_>) -> Outcome {
     let mut acls = vec![];
     for (resource_type, name) in arguments.resources.required()? {
-        // Only the whole name `*` is a wildcard, so such an ACL would match no topic.
-        let is_glob = name.contains('*') && (arguments.prefix || name != WILDCARD);
-        ensure!(!is_glob || resource_type != ResourceType::Topic, "{name} matches no topic; use --prefix without `*`");
+        acl_names::check_name(resource_type, name, arguments.prefix)
+            .map_err(|problem| anyhow!("{problem}; use --prefix without `*`"))?;
         for operation in &arguments.operations {
             acl_names::check_operation(*operation, resource_type).map_err(|problem| anyhow!(problem))?;
             acls.push(AclBinding {
@@ -229,20 +228,4 @@ impl Resources {
         let filters: Vec<_> = each.collect();
         if filters.is_empty() { vec![base.clone()] } else { filters }
     }
-}
-
-fn principal(text: &str) -> Result<String, &'static str> {
-    match text.split_once(':') {
-        _ if text.is_empty() => Err("the principal is empty"),
-        None => Ok(format!("User:{text}")),
-        Some((kind, _)) if kind != "User" && kind.eq_ignore_ascii_case("user") => Err("the type is written `User`"),
-        Some(_) => Ok(text.to_owned()),
-    }
-}
-
-/// A host name in an ACL would never match.
-fn host(text: &str) -> Result<String, &'static str> {
-    let address = text.split_once('/').map_or(text, |(address, _)| address);
-    let is_valid = text == WILDCARD || address.parse::<std::net::IpAddr>().is_ok();
-    is_valid.then(|| text.to_owned()).ok_or("use an IP address, a CIDR block or `*`")
 }

@@ -1,16 +1,21 @@
-//! What `brokers drain` and `brokers rebalance` share: the dry run's table, and a run that signals interrupt.
+//! What the commands that move replicas share: the dry run's table, and a run that signals interrupt.
 
 use anyhow::anyhow;
 use serde_json::json;
 use tokio::time::Instant;
 use vltava_admin::balancer::{Client, Goal, Task};
-use vltava_admin::moves::{Limits, Move, Run};
+use vltava_admin::moves::replication::Resize;
+use vltava_admin::moves::{Assignment, Execution, Limits, Move, Run};
+use vltava_client::Admin;
 
 use super::report::Report;
 use super::{Common, Outcome};
 use crate::console::Console;
 use crate::progress::{ConsoleMonitor, Progress};
 use crate::signals::Signals;
+
+/// The partitions whose replication factor changes at a time.
+const RESIZED_AT_A_TIME: u16 = 100;
 
 pub fn limits(common: &Common, at_a_time: u16, began: Instant) -> Limits {
     let (max_stall, quorum_wait) = (common.limit(), common.quorum_wait());
@@ -42,6 +47,18 @@ pub async fn execute<R: Run>(run: &mut R, connection: &mut R::Connection, consol
         () = signals.interruption() => Err(anyhow!("interrupted")),
     };
     run.outcome(moved, cleaned)
+}
+
+/// Carries out moves that change replication factors.
+pub async fn resize(
+    moves: Vec<Move>,
+    assignment: &Assignment,
+    admin: &mut Admin,
+    common: &Common,
+    console: &mut Console<'_>,
+) -> Outcome {
+    let limits = limits(common, RESIZED_AT_A_TIME, Instant::now());
+    execute(&mut Execution::new(Resize, moves, assignment, limits), admin, console).await
 }
 
 /// What `--dry-run` shows.

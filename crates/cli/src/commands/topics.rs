@@ -3,16 +3,18 @@
 mod elections;
 mod sizes;
 
+use anyhow::{Context as _, ensure};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use vltava_admin::elections::Elections;
+use vltava_admin::moves::replication::Replication;
 use vltava_admin::{schemas, topics};
 use vltava_client::AdminError;
 use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
 use vltava_types::ErrorCode;
 
 use super::report::{Format, Report};
-use super::{Common, Outcome, pair, registry};
+use super::{Common, Outcome, moves, pair, registry};
 use crate::console::Console;
 use crate::failures::{Failures, cannot};
 use crate::lookup::{find_topics, topic_name};
@@ -50,6 +52,18 @@ pub enum Command {
         /// The new number of partitions.
         #[arg(short, long)]
         partitions: i32,
+    },
+    /// Add or remove replicas of a topic, and wait until they are in sync.
+    SetReplicationFactor {
+        #[command(flatten)]
+        common: Common,
+        topic: String,
+        /// The new number of replicas.
+        #[arg(value_parser = clap::value_parser!(u16).range(1..))]
+        factor: u16,
+        /// Allow lowering it.
+        #[arg(long)]
+        allow_destructive: bool,
     },
     /// Delete topics with all their records.
     Delete {
@@ -111,6 +125,18 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
             let grown = topics::grow(&mut common.admin(console).await?, &topic, partitions).await;
             grown.map_err(cannot(format!("grow {topic}")))?;
             Ok(console.complain(format_args!("{topic} has {partitions} partitions now"))?)
+        }
+        Command::SetReplicationFactor { common, topic, factor, allow_destructive } => {
+            let mut admin = common.admin(console).await?;
+            let mut replication = Replication::read(&mut admin).await?;
+            let planned = replication.plan(&topic, factor.into());
+            let planned = planned.with_context(|| format!("cannot change the replication factor of {topic}"))?;
+            ensure!(
+                allow_destructive || planned.iter().all(|one| one.to.len() > one.from.len()),
+                "that deletes replicas of {topic}; to lower its replication factor, add --allow-destructive"
+            );
+            Box::pin(moves::resize(planned, &replication.assignment, &mut admin, &common, console)).await?;
+            Ok(console.complain(format_args!("{topic} has replication factor {factor} now"))?)
         }
         Command::Delete { common, topics, delete_schemas } => {
             if !delete_schemas

@@ -75,7 +75,10 @@ impl Broker {
         }
         // The cluster's settings are on the command line; KAFKA_* variables are for single nodes.
         for (name, _) in std::env::vars_os() {
-            if name == "CLUSTER_ID" || name.to_string_lossy().starts_with("KAFKA_") {
+            if name == "CLUSTER_ID"
+                || name == crate::image::apply::VARIABLE
+                || name.to_string_lossy().starts_with("KAFKA_")
+            {
                 command.env_remove(name);
             }
         }

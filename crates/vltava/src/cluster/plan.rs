@@ -165,6 +165,7 @@ mod tests {
             secure: false,
             temporary: false,
             control: false,
+            apply: None,
             output: crate::ClusterOutput::Text,
             rotation: super::Rotation::DEFAULT,
         }

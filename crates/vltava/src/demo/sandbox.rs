@@ -124,6 +124,7 @@ async fn run_in(
         secure: false,
         temporary: false,
         control: false,
+        apply: None,
         output: crate::ClusterOutput::Text,
         rotation: Rotation::DEFAULT,
     };

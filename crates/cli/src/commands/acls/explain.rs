@@ -2,17 +2,15 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::anyhow;
 use clap::Args;
 use serde_json::json;
-use vltava_acl::{
-    AclFilter, AclSet, Authorizer, Operation, PatternFilter, Requester, Resource, WILDCARD, WILDCARD_PRINCIPAL,
-};
-use vltava_client::admin::ConfigResourceType;
-use vltava_client::{Admin, AdminError, ApiError};
+use vltava_acl::{AclFilter, AclSet, Operation, PatternFilter, Requester, Resource, WILDCARD, WILDCARD_PRINCIPAL};
+use vltava_admin::authorizer;
+use vltava_client::{Admin, AdminError};
 use vltava_types::ErrorCode;
 
-use super::{Resources, principal};
+use super::Resources;
 use crate::acl_names;
 use crate::commands::report::Report;
 use crate::commands::{Common, Outcome};
@@ -22,7 +20,7 @@ use crate::failures::cannot;
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// A user's name, or TYPE:NAME.
-    #[arg(value_parser = principal)]
+    #[arg(value_parser = acl_names::principal)]
     principal: String,
     /// Such as read or write. The default is every operation of the resource's type.
     #[arg(value_delimiter = ',', value_parser = acl_names::operation)]
@@ -43,7 +41,7 @@ pub async fn run(arguments: &Arguments, console: &mut Console<'_>) -> Outcome {
     let questions = questions(arguments)?;
     let mut admin = arguments.common.admin(console).await?;
     let rules = match applying_acls(&mut admin, &arguments.resources).await {
-        Ok(acls) => Some((authorizer(&mut admin, arguments.broker).await?, acls)),
+        Ok(acls) => Some((authorizer::read(&mut admin, arguments.broker).await?, acls)),
         Err(AdminError::Api(error)) if error.code == ErrorCode::SecurityDisabled => None,
         Err(error) => return Err(cannot("list ACLs")(error)),
     };
@@ -85,28 +83,4 @@ async fn applying_acls(admin: &mut Admin, resources: &Resources) -> Result<AclSe
         acls.extend(admin.describe_acls(&filter).await?);
     }
     Ok(acls.into_iter().collect())
-}
-
-async fn authorizer(admin: &mut Admin, broker: Option<i32>) -> anyhow::Result<Authorizer> {
-    let broker = match broker {
-        Some(broker) => broker,
-        None => {
-            let brokers = admin.describe_cluster(false).await.map_err(cannot("list brokers"))?.brokers;
-            brokers.iter().map(|broker| broker.broker_id).min().context("the cluster has no broker")?
-        }
-    };
-    let what = format!("read the configs of broker {broker}");
-    let results = admin.describe_configs(Some(broker), &[(ConfigResourceType::Broker, broker.to_string())]).await;
-    let result = results.map_err(cannot(&what))?.pop().with_context(|| format!("cannot {what}"))?;
-    ApiError::check(result.error_code, result.error_message.as_ref()).map_err(|error| cannot(&what)(error.into()))?;
-    let value = |name: &str| {
-        let config = result.configs.iter().find(|config| config.name.as_str() == name);
-        ensure!(!config.is_some_and(|config| config.is_sensitive), "broker {broker} does not reveal {name}");
-        Ok(config.and_then(|config| config.value.as_deref()).unwrap_or_default())
-    };
-    let super_users = value("super.users")?.split(';').map(str::trim).filter(|user| !user.is_empty());
-    Ok(Authorizer {
-        super_users: super_users.map(str::to_owned).collect(),
-        allow_everyone_if_no_acl_found: value("allow.everyone.if.no.acl.found")?.trim().eq_ignore_ascii_case("true"),
-    })
 }

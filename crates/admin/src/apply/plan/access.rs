@@ -1,0 +1,118 @@
+//! The steps for quotas, users and ACLs. They keep the caller's own access.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use vltava_acl::{AclBinding, AclSet, CLUSTER_NAME, Operation, Permission, Requester, Resource, ResourceType};
+use vltava_security::sasl::{ScramMechanism, scram};
+
+use crate::apply::desired::Desired;
+use crate::apply::state::State;
+use crate::apply::step::{Change, Stage, Step};
+
+pub fn quotas(desired: &Desired, state: &State, prune: bool) -> Vec<Step> {
+    let Some(listed) = &desired.quotas else { return vec![] };
+    let (mut steps, none) = (vec![], BTreeMap::new());
+    for entity in BTreeSet::from_iter(listed.keys().chain(state.quotas.keys().filter(|_| prune))) {
+        let (quota, current) = (listed.get(entity), state.quotas.get(entity).unwrap_or(&none));
+        let wanted = quota.map_or(&none, |quota| &quota.limits);
+        let keys = BTreeSet::from_iter(wanted.keys().chain(current.keys())).into_iter();
+        let changed = keys.filter(|key| wanted.get(*key) != current.get(*key));
+        let limits = Vec::from_iter(changed.map(|key| (key.clone(), wanted.get(key).copied())));
+        if !limits.is_empty() {
+            let danger = limits.iter().find(|(_, limit)| limit.is_none()).map(|(key, _)| format!("deletes {key}"));
+            let change = Change::Quota { entity: entity.clone(), limits };
+            steps.push(Step { danger, ..Step::new(Stage::Quotas, quota.map(|quota| &quota.place), change) });
+        }
+    }
+    steps
+}
+
+pub fn users(desired: &Desired, state: &State, prune: bool) -> Vec<Step> {
+    let Some(listed) = &desired.users else { return vec![] };
+    let (mut steps, none) = (vec![], BTreeMap::new());
+    for (name, user) in listed {
+        let (stored, place) = (state.users.get(name).unwrap_or(&none), Some(&user.place));
+        let is_caller = state.caller.as_ref() == Some(&format!("User:{name}"));
+        let wanted = match &user.mechanisms {
+            Some(mechanisms) => mechanisms.clone(),
+            None if stored.is_empty() => ScramMechanism::ALL.into(),
+            None => stored.keys().copied().collect(),
+        };
+        for &mechanism in &wanted {
+            let iterations = stored.get(&mechanism).map(|iterations| iterations.unsigned_abs());
+            if user.password.is_none() && iterations.is_some() {
+                continue;
+            }
+            let change = Change::SetPassword {
+                user: name.clone(),
+                mechanism,
+                password: user.password.clone().unwrap_or_default(),
+                iterations: iterations.unwrap_or(scram::DEFAULT_ITERATIONS),
+            };
+            let advice = "it has no password yet; give it as {file: PATH} or {env: NAME}";
+            let obstacle = user.password.is_none().then(|| advice.to_owned());
+            let stage = if is_caller { Stage::OwnPassword } else { Stage::Users };
+            steps.push(Step { obstacle, is_refresh: iterations.is_some(), ..Step::new(stage, place, change) });
+        }
+        for &mechanism in stored.keys().filter(|mechanism| !wanted.contains(*mechanism)) {
+            let obstacle = is_caller.then(|| "this command logs in as that user; run it as another".to_owned());
+            let change = Change::DeleteCredential { user: name.clone(), mechanism };
+            steps.push(Step { obstacle, ..Step::deletion(Stage::Users, place, change) });
+        }
+    }
+    for (name, stored) in state.users.iter().filter(|_| prune) {
+        let is_spared = desired.foreign_users.contains(name) || is_protected(&format!("User:{name}"), state);
+        if !listed.contains_key(name) && !is_spared {
+            let change = |&mechanism: &ScramMechanism| Change::DeleteCredential { user: name.clone(), mechanism };
+            steps.extend(stored.keys().map(|mechanism| Step::deletion(Stage::Users, None, change(mechanism))));
+        }
+    }
+    steps
+}
+
+pub fn acls(desired: &Desired, state: &State, prune: bool) -> Vec<Step> {
+    let Some(listed) = &desired.acls else { return vec![] };
+    let add = |(acl, place): (&AclBinding, _)| Step::new(Stage::NewAcls, Some(place), Change::AddAcl(acl.clone()));
+    let Some(current) = &state.acls else {
+        let obstacle = || Some("the brokers have no authorizer; set authorizer.class.name".to_owned());
+        return listed.iter().map(add).map(|step| Step { obstacle: obstacle(), ..step }).collect();
+    };
+    let mut added = Vec::from_iter(listed.iter().filter(|(acl, _)| !current.contains(*acl)));
+    // The first ACL on the cluster can close it to all others, so the caller's grants go into the first request.
+    added.sort_by_key(|(acl, _)| (acl.permission == Permission::Deny, state.caller.as_ref() != Some(&acl.principal)));
+    let mut steps = Vec::from_iter(added.into_iter().map(add));
+    let mut result = BTreeSet::from_iter(listed.keys());
+    for acl in current.iter().filter(|acl| !listed.contains_key(*acl)) {
+        let place = desired.principals.get(&acl.principal);
+        if place.is_some() || (prune && !is_protected(&acl.principal, state)) {
+            steps.push(Step::deletion(Stage::OldAcls, place, Change::RemoveAcl(acl.clone())));
+        } else {
+            result.insert(acl);
+        }
+    }
+    if let Some(caller) = &state.caller
+        && may_change_acls(caller, current.iter(), state)
+        && !may_change_acls(caller, result.into_iter(), state)
+    {
+        let is_on_cluster = |step: &&mut Step| matches!(&step.change, Change::AddAcl(acl) | Change::RemoveAcl(acl) if acl.resource_type == ResourceType::Cluster);
+        if let Some(step) = steps.iter_mut().rfind(is_on_cluster) {
+            step.obstacle = Some(format!(
+                "{caller}, who runs this command, could no longer change ACLs; allow it ALTER on the cluster, or run it as another user"
+            ));
+        }
+    }
+    steps
+}
+
+/// Nodes log in as super users.
+fn is_protected(principal: &str, state: &State) -> bool {
+    state.caller.as_deref() == Some(principal) || state.authorizer.super_users.contains(principal)
+}
+
+fn may_change_acls<'a>(principal: &str, acls: impl Iterator<Item = &'a AclBinding>, state: &State) -> bool {
+    let acls: AclSet = acls.filter(|acl| acl.resource_type == ResourceType::Cluster).cloned().collect();
+    let requester = Requester { principal, address: Ipv4Addr::UNSPECIFIED.into() };
+    let cluster = Resource { resource_type: ResourceType::Cluster, name: CLUSTER_NAME };
+    state.authorizer.decide(&acls, requester, Operation::Alter, cluster).is_allowed()
+}

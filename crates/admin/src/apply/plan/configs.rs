@@ -1,0 +1,120 @@
+//! Which configs differ, and whether changing them can cost records.
+
+use std::collections::BTreeSet;
+
+use vltava_metadata::configs::{ConfigDef, broker_config, group_config, split_list, topic_config};
+
+use crate::apply::desired::{HIDDEN, Resource, Settings};
+use crate::apply::state::{Configs, GUARDED, is_transient};
+use crate::apply::step::{Alteration, Change, Stage, Step};
+
+pub fn step(resource: &Resource, settings: &Settings, current: &Configs) -> Option<Step> {
+    let (alterations, obstacle) = (alterations(resource, settings, current), missing_secret(settings, current));
+    if alterations.is_empty() {
+        return None;
+    }
+    let is_topic = matches!(resource, Resource::Topic(_));
+    let removed = alterations.iter().find(|alteration| !is_topic && alteration.to.is_none());
+    let danger = loss(is_topic, &alterations, current).or(removed.map(|removed| format!("deletes {}", removed.name)));
+    let is_hidden =
+        |alteration: &Alteration| alteration.to.is_some() && current.own.get(&alteration.name) == Some(&None);
+    let is_refresh = alterations.iter().all(is_hidden);
+    let stage = if is_topic { Stage::TopicConfigs } else { Stage::Defaults };
+    let change = Change::Configs { resource: resource.clone(), alterations };
+    Some(Step { danger, obstacle, is_refresh, ..Step::new(stage, Some(&settings.place), change) })
+}
+
+pub fn alterations(resource: &Resource, settings: &Settings, current: &Configs) -> Vec<Alteration> {
+    let mut alterations = vec![];
+    for (name, setting) in &settings.values {
+        let to = match &setting.value {
+            Some(value) => value.as_str(),
+            None if current.own.contains_key(name) => continue,
+            // It is only shown, because the step has an obstacle.
+            None => HIDDEN,
+        };
+        let (definition, from) = (definition(resource, name), current.own.get(name).cloned().flatten());
+        if from.as_ref().is_some_and(|from| is_same(definition, from, to)) {
+            continue;
+        }
+        // As for a broker, an unknown config of its own may be a secret.
+        let is_broker = matches!(resource, Resource::Cluster | Resource::Broker(_));
+        let is_secret = setting.is_secret || definition.map_or(is_broker, ConfigDef::is_sensitive);
+        let (name, place) = (name.clone(), setting.place.clone());
+        alterations.push(Alteration { name, from, to: Some(to.to_owned()), is_secret, place });
+    }
+    for (name, from) in &current.own {
+        // The controller sets this one itself, and keeps it for eligible leader replicas.
+        let is_permanent = *resource == Resource::Cluster && name == "min.insync.replicas";
+        if !settings.values.contains_key(name) && !is_transient(name) && !is_permanent {
+            let (name, place) = (name.clone(), settings.place.clone());
+            alterations.push(Alteration { name, from: from.clone(), to: None, is_secret: false, place });
+        }
+    }
+    alterations
+}
+
+pub fn missing_secret(settings: &Settings, current: &Configs) -> Option<String> {
+    let mut values = settings.values.iter();
+    let (name, _) = values.find(|(name, setting)| setting.value.is_none() && !current.own.contains_key(*name))?;
+    Some(format!("{name} is not set yet; give it as {{file: PATH}} or {{env: NAME}}"))
+}
+
+fn definition(resource: &Resource, name: &str) -> Option<&'static ConfigDef> {
+    match resource {
+        Resource::Cluster | Resource::Broker(_) => broker_config(name),
+        Resource::Group(_) => group_config(name),
+        Resource::Topic(_) => topic_config(name),
+    }
+}
+
+/// A broker may describe a value in another spelling, such as `true` for `TRUE`.
+fn is_same(definition: Option<&ConfigDef>, one: &str, other: &str) -> bool {
+    match definition.map(|definition| (definition.name, definition.parse(one), definition.parse(other))) {
+        Some(("cleanup.policy" | "log.cleanup.policy", ..)) => policies(one) == policies(other),
+        Some((_, Ok(one), Ok(other))) => one == other,
+        _ => one.trim() == other.trim(),
+    }
+}
+
+fn policies(text: &str) -> BTreeSet<String> {
+    split_list(text).into_iter().collect()
+}
+
+/// Compares effective values, so that adding or removing an override counts too. An unknown value counts as a loss.
+fn loss(is_topic: bool, alterations: &[Alteration], current: &Configs) -> Option<String> {
+    let own_name = |key: &'static str| {
+        GUARDED.iter().find(|(topic, _)| !is_topic && *topic == key).map_or(key, |(_, broker)| *broker)
+    };
+    let altered = |key: &'static str| alterations.iter().find(|alteration| alteration.name == own_name(key));
+    let inherited = |key: &'static str| current.inherited.get(key).cloned();
+    let before = |key: &'static str| current.own.get(own_name(key)).cloned().flatten().or_else(|| inherited(key));
+    let after = |key: &'static str| match altered(key) {
+        Some(alteration) => alteration.to.clone().or_else(|| inherited(key)),
+        None => before(key),
+    };
+    GUARDED.iter().map(|(key, _)| *key).filter(|key| altered(key).is_some()).find_map(|key| match key {
+        "cleanup.policy" => {
+            let is_kept = before(key).zip(after(key)).is_some_and(|(old, new)| policies(&old) == policies(&new));
+            (!is_kept).then(|| format!("changes {}", own_name(key)))
+        }
+        "remote.storage.enable" => {
+            let is_on = |value: Option<String>| value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+            (is_on(before(key)) && !is_on(after(key))).then(|| format!("turns off {key}"))
+        }
+        _ => {
+            // The broker refuses a value that is no number, with a better message.
+            let is_malformed = after(key).is_some_and(|value| value.trim().parse::<i64>().is_err());
+            let is_kept = extent(key, &before).zip(extent(key, &after)).is_some_and(|(old, new)| old <= new);
+            (!is_kept && !is_malformed).then(|| format!("shortens {}", own_name(key)))
+        }
+    })
+}
+
+/// How much a limit keeps. A negative one keeps everything, except that a local one of -2 is the total limit.
+fn extent(key: &'static str, value: &dyn Fn(&'static str) -> Option<String>) -> Option<u64> {
+    match (value(key)?.trim().parse::<i64>().ok()?, key.strip_prefix("local.")) {
+        (-2, Some(total)) => extent(total, value),
+        (limit, _) => Some(u64::try_from(limit).unwrap_or(u64::MAX)),
+    }
+}

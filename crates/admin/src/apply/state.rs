@@ -1,0 +1,338 @@
+//! What a cluster has of the things that a file can describe.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::Context as _;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use vltava_acl::{AclBinding, AclFilter, Authorizer};
+use vltava_client::admin::{ConfigResourceType, QuotaEntity, ScramIterations};
+use vltava_client::{Admin, AdminError, ApiError};
+use vltava_metadata::configs::{ConfigSource, CopyClass, copy_class, topic_config};
+use vltava_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
+use vltava_schema::Level;
+use vltava_schema_client::{Client, Error, Registered, Version};
+use vltava_types::ErrorCode;
+
+use super::desired::{Desired, Resource};
+use super::plan::is_internal;
+use super::requests::BATCH;
+use crate::failures::cannot;
+use crate::lookup::topic_name;
+
+const CONCURRENT_REQUESTS: usize = 8;
+
+/// The topic configs whose change can cost records, each with the broker config behind it.
+pub(super) const GUARDED: [(&str, &str); 8] = [
+    ("cleanup.policy", "log.cleanup.policy"),
+    ("retention.ms", "log.retention.ms"),
+    ("retention.bytes", "log.retention.bytes"),
+    ("local.retention.ms", "log.local.retention.ms"),
+    ("local.retention.bytes", "log.local.retention.bytes"),
+    ("delete.retention.ms", "log.cleaner.delete.retention.ms"),
+    ("min.compaction.lag.ms", "log.cleaner.min.compaction.lag.ms"),
+    ("remote.storage.enable", "remote.storage.enable"),
+];
+
+#[derive(Default)]
+pub struct State {
+    /// The number of each partition's replicas, once its reassignment is complete.
+    pub topics: BTreeMap<String, Vec<usize>>,
+    pub configs: BTreeMap<Resource, Configs>,
+    pub users: BTreeMap<String, ScramIterations>,
+    /// `None` without an authorizer.
+    pub acls: Option<BTreeSet<AclBinding>>,
+    pub quotas: BTreeMap<QuotaEntity, BTreeMap<String, f64>>,
+    /// The subjects' own compatibility levels.
+    pub levels: BTreeMap<String, Level>,
+    /// Only for an export: every version, after those that it refers to.
+    pub versions: Vec<Registered>,
+    pub(super) subjects: BTreeSet<String>,
+    /// The indexes of the files' schemas that are registered.
+    pub(super) registered: BTreeSet<usize>,
+    pub(super) authorizer: Authorizer,
+    /// The principal that applies the files, if it is known.
+    pub(super) caller: Option<String>,
+}
+
+/// The configs of one resource.
+#[derive(Default)]
+pub struct Configs {
+    /// Its overrides. A secret's value is `None`.
+    pub own: BTreeMap<String, Option<String>>,
+    /// The values that the guarded configs have without an override, by their names for topics.
+    pub(super) inherited: BTreeMap<&'static str, String>,
+}
+
+impl State {
+    /// Reads only what the files manage, so that the caller needs no other rights.
+    pub async fn read(
+        admin: &mut Admin,
+        registry: Option<&Client>,
+        desired: &Desired,
+        caller: Option<String>,
+    ) -> anyhow::Result<Self> {
+        let mut state = Self { caller, ..Self::default() };
+        if desired.topics.is_some() {
+            state.read_topics(admin).await?;
+        }
+        let exists =
+            |resource: &&Resource| !matches!(resource, Resource::Topic(name) if !state.topics.contains_key(name));
+        let resources = Vec::from_iter(desired.configs.keys().filter(exists).cloned());
+        for (resource, configs) in read_configs(admin, resources).await? {
+            let place = &desired.configs[&resource].place;
+            let configs = configs.with_context(|| format!("{place}: cannot read the configs of {resource}"))?;
+            state.configs.insert(resource, configs);
+        }
+        if desired.users.is_some() {
+            state.read_users(admin).await?;
+        }
+        if desired.acls.is_some() {
+            state.read_acls(admin).await?;
+        }
+        if desired.users.is_some() || desired.acls.is_some() {
+            // The caller may lack the right to know. No principal then counts as a super user.
+            state.authorizer = crate::authorizer::read(admin, None).await.unwrap_or_default();
+        }
+        if desired.quotas.is_some() {
+            state.read_quotas(admin).await?;
+        }
+        if let Some((registry, schemas)) = registry.zip(desired.schemas.as_ref()) {
+            state.subjects = registry.subjects(false).await.context("cannot list subjects")?.into_iter().collect();
+            state.levels = read_levels(registry, desired.levels.keys()).await?;
+            let lookups = schemas.iter().map(|schema| registry.lookup(&schema.subject, &schema.definition, false));
+            let found: Vec<_> = stream::iter(lookups).buffered(CONCURRENT_REQUESTS).collect().await;
+            for (index, (schema, found)) in schemas.iter().zip(found).enumerate() {
+                match found {
+                    Ok(_) => _ = state.registered.insert(index),
+                    // It may also refer to a schema that is not registered yet.
+                    Err(error) if matches!(error.status(), Some(404 | 422)) => {}
+                    Err(error) => return Err(error).context(format!("{}: cannot look up the schema", schema.place)),
+                }
+            }
+        }
+        Ok(state)
+    }
+
+    /// Reads everything that a file can describe, without internal topics and replication throttles.
+    pub async fn read_all(admin: &mut Admin, registry: Option<&Client>) -> anyhow::Result<Self> {
+        let mut state = Self::default();
+        state.read_topics(admin).await?;
+        state.topics.retain(|name, _| !is_internal(name));
+        let mut resources = vec![Resource::Cluster];
+        let brokers = admin.describe_cluster(false).await.map_err(cannot("list brokers"))?.brokers;
+        resources.extend(brokers.iter().map(|broker| Resource::Broker(broker.broker_id)));
+        match admin.list_config_resources(ConfigResourceType::Group).await {
+            Ok(groups) => resources.extend(groups.into_iter().map(Resource::Group)),
+            // Kafka before 4.1 cannot list them.
+            Err(AdminError::Client(error)) if !error.is_retriable() => {}
+            Err(error) => return Err(cannot("list the groups with configs")(error)),
+        }
+        resources.extend(state.topics.keys().cloned().map(Resource::Topic));
+        for (resource, configs) in read_configs(admin, resources).await? {
+            let mut configs = configs.with_context(|| format!("cannot read the configs of {resource}"))?;
+            configs.own.retain(|name, _| !is_transient(name));
+            state.configs.insert(resource, configs);
+        }
+        state.read_users(admin).await?;
+        state.read_acls(admin).await?;
+        state.read_quotas(admin).await?;
+        if let Some(registry) = registry {
+            let subjects = registry.subjects(false).await.context("cannot list subjects")?;
+            state.levels = read_levels(registry, subjects.iter()).await?;
+            let reads = subjects.iter().map(|subject| read_versions(registry, subject));
+            let histories: Result<Vec<Vec<Registered>>, Error> =
+                stream::iter(reads).buffered(CONCURRENT_REQUESTS).try_collect().await;
+            state.versions = in_order_of_use(histories.context("cannot read schemas")?);
+        }
+        Ok(state)
+    }
+
+    async fn read_topics(&mut self, admin: &mut Admin) -> anyhow::Result<()> {
+        admin.restart_time_limit();
+        let mut destinations = BTreeMap::new();
+        // A caller without rights on the cluster cannot list these, and could not move replicas either.
+        for topic in admin.list_reassignments(None).await.unwrap_or_default() {
+            for moving in &topic.partitions {
+                let count = moving.replicas.len().saturating_sub(moving.removing_replicas.len());
+                destinations.insert((topic.name.to_string(), moving.partition_index), count);
+            }
+        }
+        admin.restart_time_limit();
+        for topic in admin.topics(None).await.map_err(cannot("list topics"))? {
+            let name = topic_name(&topic).to_owned();
+            let counts = Vec::from_iter(topic.partitions.iter().map(|partition| {
+                let moving = destinations.get(&(name.clone(), partition.partition_index));
+                moving.copied().unwrap_or(partition.replica_nodes.len())
+            }));
+            self.topics.insert(name, counts);
+        }
+        Ok(())
+    }
+
+    async fn read_users(&mut self, admin: &mut Admin) -> anyhow::Result<()> {
+        admin.restart_time_limit();
+        for (user, credentials) in admin.describe_scram_credentials(&[]).await.map_err(cannot("list users"))? {
+            self.users.insert(user, credentials?);
+        }
+        Ok(())
+    }
+
+    async fn read_acls(&mut self, admin: &mut Admin) -> anyhow::Result<()> {
+        admin.restart_time_limit();
+        self.acls = match admin.describe_acls(&AclFilter::default()).await {
+            Err(AdminError::Api(error)) if error.code == ErrorCode::SecurityDisabled => None,
+            acls => Some(acls.map_err(cannot("list ACLs"))?.into_iter().collect()),
+        };
+        Ok(())
+    }
+
+    async fn read_quotas(&mut self, admin: &mut Admin) -> anyhow::Result<()> {
+        admin.restart_time_limit();
+        self.quotas = admin.describe_client_quotas(&[], false).await.map_err(cannot("list quotas"))?;
+        Ok(())
+    }
+}
+
+/// Whether a move of replicas sets the config, and removes it afterwards.
+pub(super) fn is_transient(name: &str) -> bool {
+    copy_class(name) == CopyClass::Placement
+        || name.contains(".replication.throttled.")
+        || name == "replica.alter.log.dirs.io.max.bytes.per.second"
+}
+
+impl Resource {
+    /// Its type and name in requests.
+    pub(super) fn on_wire(&self) -> (ConfigResourceType, String) {
+        match self {
+            Self::Cluster => (ConfigResourceType::Broker, String::new()),
+            Self::Broker(id) => (ConfigResourceType::Broker, id.to_string()),
+            Self::Group(name) => (ConfigResourceType::Group, name.clone()),
+            Self::Topic(name) => (ConfigResourceType::Topic, name.clone()),
+        }
+    }
+
+    /// The only broker that answers for it.
+    pub(super) const fn broker(&self) -> Option<i32> {
+        if let Self::Broker(id) = self { Some(*id) } else { None }
+    }
+
+    const fn source(&self) -> i8 {
+        match self {
+            Self::Cluster => ConfigSource::DynamicDefaultBroker.code(),
+            Self::Broker(_) => ConfigSource::DynamicBroker.code(),
+            Self::Group(_) => ConfigSource::Group.code(),
+            Self::Topic(_) => ConfigSource::DynamicTopic.code(),
+        }
+    }
+}
+
+async fn read_configs(
+    admin: &mut Admin,
+    resources: Vec<Resource>,
+) -> anyhow::Result<Vec<(Resource, Result<Configs, ApiError>)>> {
+    let mut all = vec![];
+    let alike = resources.chunk_by(|one, other| one.broker() == other.broker());
+    for batch in alike.flat_map(|alike| alike.chunks(BATCH)) {
+        admin.restart_time_limit();
+        let asked = Vec::from_iter(batch.iter().map(Resource::on_wire));
+        let results = admin.describe_configs(batch[0].broker(), &asked).await;
+        let results = results.map_err(cannot(format!("read the configs of {}", batch[0])))?;
+        for (resource, (kind, name)) in batch.iter().zip(&asked) {
+            let mut results = results.iter();
+            let result =
+                results.find(|result| result.resource_type == *kind as i8 && result.resource_name.as_str() == name);
+            let result = result.with_context(|| format!("the broker did not describe the configs of {resource}"))?;
+            let outcome = ApiError::check(result.error_code, result.error_message.as_ref());
+            let own = result.configs.iter().filter(|entry| entry.config_source == resource.source());
+            let own = own.map(|entry| (entry.name.to_string(), entry.value.as_deref().map(str::to_owned))).collect();
+            let inherited = match resource {
+                Resource::Cluster => inherited_by_cluster(admin).await?,
+                _ => inherited(resource, &result.configs),
+            };
+            all.push((resource.clone(), outcome.map(|()| Configs { own, inherited })));
+        }
+    }
+    Ok(all)
+}
+
+/// Only a broker knows its properties file, so the first one stands for all.
+async fn inherited_by_cluster(admin: &mut Admin) -> anyhow::Result<BTreeMap<&'static str, String>> {
+    let brokers = admin.describe_cluster(false).await.map_err(cannot("list brokers"))?.brokers;
+    let broker = Resource::Broker(brokers.first().context("the cluster has no broker")?.broker_id);
+    let results = admin.describe_configs(broker.broker(), &[broker.on_wire()]).await;
+    let results = results.map_err(cannot(format!("read the configs of {broker}")))?;
+    Ok(results.first().map(|result| inherited(&Resource::Cluster, &result.configs)).unwrap_or_default())
+}
+
+fn inherited(resource: &Resource, entries: &[DescribeConfigsResourceResult]) -> BTreeMap<&'static str, String> {
+    let value = |(key, broker_key): (&'static str, &'static str)| {
+        let entry = entries.iter().find(|entry| entry.name.as_str() == key || entry.name.as_str() == broker_key)?;
+        // The sources' codes rise as their precedence falls. A smaller unit takes precedence over all of a larger one.
+        let synonyms = entry.synonyms.iter().filter(|synonym| synonym.source > resource.source());
+        let scaled = synonyms.filter_map(|synonym| {
+            let scale = match synonym.name.as_str().rsplit('.').next() {
+                Some("hours") => 3_600_000,
+                Some("minutes") => 60_000,
+                _ => 1,
+            };
+            Some((scale, synonym.value.as_deref()?))
+        });
+        let value = match scaled.min_by_key(|(scale, _)| *scale) {
+            Some((1, value)) => value.to_owned(),
+            Some((scale, value)) => value.trim().parse::<i64>().ok()?.saturating_mul(scale).to_string(),
+            None => topic_config(key)?.default?.to_owned(),
+        };
+        Some((key, value))
+    };
+    GUARDED.into_iter().filter_map(value).collect()
+}
+
+async fn read_levels<'a>(
+    registry: &Client,
+    subjects: impl Iterator<Item = &'a String>,
+) -> anyhow::Result<BTreeMap<String, Level>> {
+    let reads = subjects.map(|subject| async move { (subject, registry.config(subject).await) });
+    let configs: Vec<_> = stream::iter(reads).buffered(CONCURRENT_REQUESTS).collect().await;
+    let mut levels = BTreeMap::new();
+    for (subject, config) in configs {
+        let config = config.with_context(|| format!("cannot read the compatibility of {subject}"))?;
+        if let Some(level) = config["compatibilityLevel"].as_str().and_then(|name| name.parse::<Level>().ok()) {
+            levels.insert(subject.clone(), level);
+        }
+    }
+    Ok(levels)
+}
+
+async fn read_versions(registry: &Client, subject: &str) -> Result<Vec<Registered>, Error> {
+    let mut versions = vec![];
+    for number in registry.versions(subject, false).await? {
+        versions.push(registry.version(subject, Version::Number(number)).await?);
+    }
+    Ok(versions)
+}
+
+/// Keeps each subject's order, and puts a version after those that it refers to.
+fn in_order_of_use(histories: Vec<Vec<Registered>>) -> Vec<Registered> {
+    let mut waiting = Vec::from_iter(histories.into_iter().flatten());
+    let mut unlisted = BTreeSet::from_iter(waiting.iter().map(|found| (found.subject.clone(), found.version)));
+    let mut ordered = vec![];
+    loop {
+        let (before, mut later) = (waiting.len(), Vec::<Registered>::new());
+        for found in waiting {
+            let mut references = found.definition.references.iter();
+            if later.last().is_some_and(|earlier| earlier.subject == found.subject)
+                || references.any(|used| unlisted.contains(&(used.subject.clone(), used.version)))
+            {
+                later.push(found);
+            } else {
+                unlisted.remove(&(found.subject.clone(), found.version));
+                ordered.push(found);
+            }
+        }
+        if later.len() == before {
+            ordered.append(&mut later);
+            return ordered;
+        }
+        waiting = later;
+    }
+}

@@ -1,0 +1,188 @@
+//! `vltava apply`: makes a cluster match files.
+
+use std::io::{self, IsTerminal as _};
+use std::path::Path;
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use clap::Args;
+use serde_json::json;
+use vltava_admin::apply::{self, Change, Desired, Plan, Purpose, Source, Stage, State, Step};
+use vltava_admin::moves::replication::Replication;
+use vltava_client::Admin;
+use vltava_schema_client::Client;
+
+use super::registry::Registry;
+use super::report::{Format, Report};
+use super::{Common, Outcome, moves};
+use crate::console::Console;
+use crate::{input, password, text_file};
+
+/// The exit code of `--check` if the cluster differs. 2 is that of a wrong command line.
+const DRIFT: u8 = 3;
+
+const MAX_FILE_BYTES: u64 = 64 << 20;
+
+const STANDARD_INPUT: &str = "-";
+
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// A YAML file, of Vltava's format or with Strimzi's resources, or - for standard input. May be repeated.
+    #[arg(short, long = "file", required = true, value_name = "FILE")]
+    files: Vec<String>,
+    /// Only show the plan. The exit code is 3 if the cluster differs from the files.
+    #[arg(long, conflicts_with = "yes")]
+    check: bool,
+    /// Do not ask before the changes.
+    #[arg(short, long)]
+    yes: bool,
+    /// Allow steps that delete something, shorten retention, change a cleanup policy or lower a replication factor.
+    #[arg(long)]
+    allow_destructive: bool,
+    /// Also delete the topics, users, ACLs, quotas and subjects that the files' sections do not list.
+    #[arg(long)]
+    prune: bool,
+    #[command(flatten)]
+    registry: Registry,
+    #[command(flatten)]
+    common: Common,
+}
+
+/// Returns the exit code.
+pub async fn run(arguments: &Arguments, console: &mut Console<'_>) -> anyhow::Result<u8> {
+    let common = &arguments.common;
+    let desired = read_files(arguments)?;
+    for warning in &desired.warnings {
+        console.complain(format_args!("warning: {warning}"))?;
+    }
+    let mut admin = common.admin(console).await?;
+    let registry = if desired.needs_registry() {
+        Some(arguments.registry.connect(common, &[]).await?)
+    } else if arguments.prune && desired.has_schemas_section() {
+        arguments.registry.find(common, &[]).await?
+    } else {
+        None
+    };
+    let state = State::read(&mut admin, registry.as_ref(), &desired, caller(common)?).await?;
+    let plan = apply::plan(&desired, &state, arguments.prune);
+    if !plan.steps.is_empty() || common.output != Format::Table {
+        // A closed pipe must not pass for success.
+        common.show(&report(&plan), console).map_err(|error| anyhow!("cannot print the plan: {error}"))?;
+    }
+    let changes = format!("{} change{}", plan.drift(), if plan.drift() == 1 { "" } else { "s" });
+    if plan.drift() == 0 {
+        console.complain("no changes: the cluster matches")?;
+    }
+    if arguments.check && plan.drift() > 0 {
+        console.complain(format_args!("the cluster differs by {changes}"))?;
+        return Ok(DRIFT);
+    }
+    if arguments.check || plan.steps.is_empty() {
+        return Ok(0);
+    }
+
+    let mut refusals = plan.refusals(arguments.allow_destructive);
+    if refusals.is_empty() {
+        refusals = apply::validate(&mut admin, registry.as_ref(), &plan).await?;
+    }
+    ensure!(refusals.is_empty(), "{}\nnothing was changed", refusals.join("\n"));
+    if !arguments.yes {
+        confirm(arguments, console).await?;
+    }
+    for steps in plan.stages() {
+        let taken = take(steps, &mut admin, registry.as_ref(), common, console).await;
+        taken.map_err(|error| anyhow!("{error:#}\nearlier steps were taken; run the command again for the rest"))?;
+    }
+    if plan.drift() > 0 {
+        console.complain(format_args!("applied {changes}"))?;
+    }
+    if plan.drift() < plan.steps.len() {
+        console.complain("the secrets were set again, because they cannot be compared")?;
+    }
+    Ok(0)
+}
+
+fn read_files(arguments: &Arguments) -> anyhow::Result<Desired> {
+    let mut desired = Desired::default();
+    for file in &arguments.files {
+        let (name, path, directory) = match file.as_str() {
+            STANDARD_INPUT => ("standard input", "/dev/stdin", None),
+            file => (file, file, Path::new(file).parent()),
+        };
+        let text = text_file::normalize_line_endings(&text_file::read(path, MAX_FILE_BYTES)?);
+        desired.read(name, &text, &|source, purpose| {
+            if arguments.check && purpose != Purpose::Schema {
+                return Ok(None);
+            }
+            let value = read_source(source, purpose, directory.unwrap_or(Path::new("")));
+            value.map(Some).map_err(|error| format!("{error:#}"))
+        })?;
+    }
+    Ok(desired)
+}
+
+fn read_source(source: Source<'_>, purpose: Purpose, directory: &Path) -> anyhow::Result<String> {
+    let text = match source {
+        Source::File(path) => text_file::read(&directory.join(path).to_string_lossy(), MAX_FILE_BYTES)?,
+        // The error would show the value.
+        Source::Variable(name) => {
+            std::env::var(name).ok().with_context(|| format!("the variable {name:?} is not set, or is not UTF-8"))?
+        }
+    };
+    match purpose {
+        Purpose::Password => password::only_line(&text),
+        Purpose::Config => Ok(text.trim_end_matches(['\r', '\n']).to_owned()),
+        Purpose::Schema => Ok(text_file::normalize_line_endings(&text)),
+    }
+}
+
+/// The principal that this command acts as, where its settings show that.
+fn caller(common: &Common) -> anyhow::Result<Option<String>> {
+    let target = common.target(&[])?;
+    let name = match target.security().sasl() {
+        Some(sasl) => sasl.scram_credential().map(|(name, _)| name).or(common.settings(&[])?.remove("sasl.username")),
+        None => (!target.is_secured()).then(|| "ANONYMOUS".to_owned()),
+    };
+    Ok(name.map(|name| format!("User:{name}")))
+}
+
+fn report(plan: &Plan) -> Report {
+    let mut report = Report::new(&["action", "resource", "destructive", "details"])
+        .with_alarm(|column, value| column == "destructive" && value.as_bool() == Some(true));
+    for step in &plan.steps {
+        let [action, resource, details] = step.describe();
+        report.push(vec![json!(action), json!(resource), json!(step.danger.is_some()), json!(details)]);
+    }
+    report
+}
+
+async fn confirm(arguments: &Arguments, console: &mut Console<'_>) -> Outcome {
+    let can_ask = io::stdin().is_terminal() && !arguments.files.iter().any(|file| file == STANDARD_INPUT);
+    ensure!(can_ask, "nothing was changed; to carry out this plan, add --yes");
+    write!(console.err, "Carry out this plan? [y/N] ")?;
+    console.err.flush()?;
+    let answer = input::lines(None).recv().await.transpose()?.unwrap_or_default();
+    match String::from_utf8_lossy(&answer).trim().to_ascii_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => bail!("nothing was changed"),
+    }
+}
+
+/// Takes the steps of one stage.
+async fn take(
+    steps: &[Step],
+    admin: &mut Admin,
+    registry: Option<&Client>,
+    common: &Common,
+    console: &mut Console<'_>,
+) -> Outcome {
+    if !matches!(steps[0].stage, Stage::MoreReplicas | Stage::FewerReplicas) {
+        return apply::execute(admin, registry, steps).await;
+    }
+    let (mut replication, mut planned) = (Replication::read(admin).await?, vec![]);
+    for step in steps {
+        if let Change::Replicas { topic, to, .. } = &step.change {
+            planned.extend(replication.plan(topic, *to).with_context(|| format!("cannot change topic {topic}"))?);
+        }
+    }
+    moves::resize(planned, &replication.assignment, admin, common, console).await
+}

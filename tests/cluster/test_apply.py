@@ -1,0 +1,189 @@
+"""`vltava apply`, `vltava export`, and the same file at the start of a cluster or a container."""
+
+import json
+import os
+import subprocess
+
+import pytest
+
+from harness.processes import Cluster, binary, running, wait_for
+from harness.topics import produce
+
+AUTHORIZER = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
+DRIFT = 3
+
+EVERYTHING = """\
+topics:
+  - name: 010
+    partitions: 2
+    config: {retention.ms: 0900000000, preallocate: FALSE, cleanup.policy: "delete, compact"}
+  - name: no
+configs:
+  cluster: {log.retention.ms: 999000000}
+  brokers: {1: {message.max.bytes: 2000000, plugin.secret: {env: SECRET}}}
+  groups: {"a: b": {consumer.session.timeout.ms: 50000}}
+users:
+  - {name: alice, password: {file: password}}
+acls:
+  - {principal: alice, operations: [read, describe-configs], topic: "0", prefix: true}
+  - {principal: "*", permission: deny, operations: alter, cluster: true, host: 10.0.0.1}
+quotas:
+  - {user: alice, clientId: <default>, limits: {producer_byte_rate: 1e6, request_percentage: 12.5}}
+schemas:
+  - subject: z-id
+    schema: '{"type": "fixed", "name": "Id", "size": 4}'
+  - subject: a-value
+    compatibility: FULL
+    schema: '{"type": "record", "name": "A", "fields": [{"name": "id", "type": "Id"}]}'
+    references: [{name: Id, subject: z-id, version: 1}]
+"""
+
+
+class Tool:
+    """The command line, with a directory for files."""
+
+    def __init__(self, directory, *connection):
+        self.directory, self.connection = directory, connection
+
+    def run(self, *arguments, code=0) -> subprocess.CompletedProcess:
+        done = subprocess.run([binary(), *arguments, "--timeout=60", *self.connection], cwd=self.directory, text=True,
+                              stdin=subprocess.DEVNULL, capture_output=True, timeout=600,
+                              env=os.environ | {"SECRET": "hunter2"})
+        assert done.returncode == code, done.stdout + done.stderr
+        assert "hunter2" not in done.stdout + done.stderr
+        return done
+
+    def apply(self, text, *flags, code=0, encoding="utf-8") -> subprocess.CompletedProcess:
+        (self.directory / "f.yaml").write_text(text, encoding=encoding)
+        return self.run("apply", "-f", "f.yaml", *flags, code=code)
+
+    def topics(self) -> dict[str, dict]:
+        return {row["topic"]: row for row in json.loads(self.run("topics", "list", "-o", "json").stdout)}
+
+
+@pytest.fixture(scope="module")
+def single(tmp_path_factory):
+    with running(Cluster(tmp_path_factory.mktemp("apply"), 1, **AUTHORIZER, super_users="User:ANONYMOUS")) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def tool(single, tmp_path) -> Tool:
+    return Tool(tmp_path, "-b", single.bootstrap)
+
+
+@pytest.fixture
+def start_cluster(tmp_path):
+    """Runs `vltava cluster --apply` in `tmp_path`."""
+    processes = []
+
+    def start(text, *flags) -> subprocess.Popen:
+        (tmp_path / "password").write_text("hunter2\n")
+        (tmp_path / "start.yaml").write_text(text)
+        with (tmp_path / "stderr").open("ab") as errors:
+            processes.append(subprocess.Popen(
+                [binary(), "cluster", "--temporary", "--brokers=1", "-o", "json", "--apply", "start.yaml", *flags],
+                cwd=tmp_path, stdout=subprocess.PIPE, stderr=errors, text=True, env=os.environ | {"SECRET": "hunter2"}))
+        return processes[-1]
+
+    yield start
+    for process in processes:
+        process.terminate()
+        process.wait(60)
+
+
+def test_a_file_is_applied_once_and_drift_is_reported(tool):
+    text = "topics:\r\n  - name: once\r\n    partitions: 2\r\n    config: {retention.ms: 900000000}\r\n"
+    assert "topic once" in tool.apply(text, "--check", code=DRIFT, encoding="utf-16").stdout
+    assert "add --yes" in tool.apply(text, code=1).stderr
+    assert "once" not in tool.topics()
+    tool.apply(text, "--yes", encoding="utf-8-sig")
+    assert tool.apply(text).stdout == ""
+    tool.run("configs", "set", "topic", "once", "segment.ms=9999999")
+    assert "remove segment.ms" in tool.apply(text, "--check", code=DRIFT).stdout
+    tool.apply(text.replace("2", "3"), "--yes")
+    assert tool.topics()["once"]["partitions"] == 3
+
+    # The broker's default is seven days.
+    without_override = "topics: [{name: once, config: {}}]"
+    assert "shortens retention.ms" in tool.apply(without_override, "--yes", code=1).stderr
+    tool.apply(without_override, "--yes", "--allow-destructive")
+    tool.apply("topics: [{name: once, config: {retention.ms: 604800000}}]", "--yes")
+
+
+@pytest.mark.parametrize(("rest", "message"), [
+    ("  - name: b\n    config:\n      retension.ms: 1\n", "f.yaml:5: cannot create topic b"),
+    ("  - name: b\n    replicationFactor: 2\n", "f.yaml:3: cannot create topic b"),
+    ("quotas:\n  - {user: a, limits: {producer_byte_rate: -1}}\n", "f.yaml:4: cannot change quota"),
+    ("users:\n  - name: a\n    password: {env: NOT_SET}\n", "f.yaml:5: the variable"),
+    ("users:\n\t- name: b\n", "f.yaml:4: invalid YAML"),
+])
+def test_a_bad_file_changes_nothing(tool, rest, message):
+    assert message in tool.apply("topics:\n  - name: innocent\n" + rest, "--yes", code=1).stderr
+    assert "innocent" not in tool.topics()
+
+
+def test_a_broker_applies_the_file_of_its_variable(make_cluster, tmp_path, monkeypatch):
+    (tmp_path / "start.yaml").write_text("topics: [{name: boxed}]")
+    monkeypatch.setenv("VLTAVA_APPLY", str(tmp_path / "start.yaml"))
+    tool = Tool(tmp_path, "-b", make_cluster(1).bootstrap)
+    wait_for("the topic", lambda: "boxed" in tool.topics(), timeout=90)
+
+
+@pytest.mark.long
+def test_an_export_reproduces_a_secured_cluster(start_cluster, tmp_path):
+    def connect(process) -> Tool:
+        line = process.stdout.readline()
+        assert line, (tmp_path / "stderr").read_text()
+        return Tool(tmp_path, "--command-config", json.loads(line)["client_properties"])
+
+    first = connect(start_cluster(EVERYTHING, "--secure"))
+    first.apply(EVERYTHING, "--check")
+    assert "no changes" in first.apply(EVERYTHING, "--yes").stderr
+    exported = first.run("export").stdout
+    assert first.apply(exported, "--check", "--prune").stdout == ""
+    assert first.apply(exported, "--yes").stdout == ""
+
+    strays = "topics: [{name: stray}]\nusers: [{name: bob, password: {env: SECRET}}]"
+    second = connect(start_cluster(strays, "--secure"))
+    assert "no password yet" in second.apply(exported, "--yes", code=1).stderr
+    filled = exported.replace("alice\n    password: <hidden>", "alice\n    password: {env: SECRET}")
+    filled = filled.replace("plugin.secret: <hidden>", "plugin.secret: {env: SECRET}")
+    assert "needs --allow-destructive" in second.apply(filled, "--yes", "--prune", code=1).stderr
+    second.apply(filled, "--yes", "--prune", "--allow-destructive")
+    assert second.run("export").stdout == exported
+
+    incompatible = "topics: [{name: late}]\nschemas: [{subject: a-value, schema: '\"int\"'}]"
+    assert "nothing was changed" in second.apply(incompatible, "--yes", code=1).stderr
+    second.apply("users: []\nacls: []\nquotas: []", "--yes", "--prune", "--allow-destructive")
+    assert "alice" not in second.run("export").stdout
+
+
+@pytest.mark.long
+def test_a_cluster_with_a_bad_file_never_becomes_ready(start_cluster, tmp_path):
+    process = start_cluster("topics:\n  - nmae: a\n")
+    assert (process.stdout.read(), process.wait(60)) == ("", 1)
+    assert "start.yaml:2: " in (tmp_path / "stderr").read_text()
+
+
+@pytest.mark.long
+def test_the_replication_factor_changes_in_one_step(cluster, tmp_path):
+    tool = Tool(tmp_path, "-b", cluster.brokers[0].address)
+    tool.apply("topics: [{name: t, partitions: 3, replicationFactor: 1}]", "--yes")
+    produce(cluster, "t", [{"value": b"v", "partition": index % 3} for index in range(30)])
+    tool.apply("topics: [{name: t, partitions: 4, replicationFactor: 3}]", "--yes")
+    wait_for("the replicas", lambda: [len(one["isr"]) for one in cluster.topic("t").values()] == [3] * 4)
+    assert "4 live brokers" in tool.run("topics", "set-replication-factor", "t", "4", code=1).stderr
+    assert "--allow-destructive" in tool.run("topics", "set-replication-factor", "t", "2", code=1).stderr
+    tool.run("topics", "set-replication-factor", "t", "2", "--allow-destructive")
+    wait_for("fewer replicas", lambda: tool.topics()["t"]["replication_factor"] == 2)
+    assert len(tool.run("consume", "t", "--format", "%o\n").stdout.split()) == 30
+
+
+@pytest.mark.long
+def test_a_thousand_topics(make_cluster, tmp_path):
+    tool = Tool(tmp_path, "-b", make_cluster(1).bootstrap)
+    text = "topics:\n" + "".join(f"  - {{name: t{index}, config: {{segment.ms: 7000000}}}}\n" for index in range(1000))
+    assert "applied 1000 changes" in tool.apply(text, "--yes").stderr
+    assert "applied 1000 changes" in tool.apply(text.replace("7000000", "8000000"), "--yes").stderr
+    tool.apply(tool.run("export").stdout, "--check", "--prune")
