@@ -55,6 +55,16 @@ def test_others_get_in_and_the_culprit_is_named_once(make_cluster, connect, sour
     assert broker.log_text().count(culprit) == 1
 
 
+def test_a_leak_of_busy_connections_up_to_max_connections_locks_nobody_out(make_cluster, connect):
+    broker = make_cluster(1, max_connections="40").broker(1)
+    wait_for("no connections", lambda: broker.metric("vltava_connections{") == 0)
+    leaked = leak(connect, broker, "127.0.0.1")
+    assert len(leaked) == 40 and connect(broker, "billing")
+    command = [binary(), "clients", "--bootstrap-server", broker.address]
+    assert "leaky-39" in subprocess.run(command, capture_output=True, text=True, timeout=60).stdout
+    assert all(map(is_served, leaked))
+
+
 @pytest.mark.long
 def test_idle_connections_make_room_and_working_ones_stay(make_cluster, connect):
     broker = make_cluster(1, max_connections="20").broker(1)

@@ -3,7 +3,8 @@
 //! One client's leak must not lock the others out, and no working connection may be closed for it. At the total limit:
 //! 1. A new connection replaces an idle one, of the client that has the most, if that is [`MANY_IDLE`] or more.
 //! 2. Otherwise it may use a reserve above the limit. Its first request shows its client id, and it is closed
-//!    then if that client holds many connections already.
+//!    then if that client holds many connections already. The reserve exceeds `max.connections` only while one client
+//!    holds most of the connections.
 //!
 //! Many clients can share an address, so a client is an address and a [`client_name`].
 
@@ -20,13 +21,19 @@ use vltava_host::rate::TokenBucket;
 use vltava_metadata::configs::{Configs, per_ip_overrides};
 use vltava_replica::memory::MemoryBudget;
 
+use crate::metrics::clients::client_name;
+
 /// A connection is idle after this time without a request. It exceeds the default heartbeat intervals of groups.
 pub(super) const IDLE_AFTER: Duration = Duration::from_secs(10);
 
 /// A client with fewer idle connections keeps them: it may be a producer that writes rarely, and might not get in again.
 const MANY_IDLE: usize = 8;
 
-const MAX_NAME_CHARS: usize = 64;
+/// A client with fewer connections is not taken to leak them, however low the limit is.
+const MANY_OPEN: usize = 20;
+
+/// Enough for a few clients and the doctor, and less than [`MANY_OPEN`], so that the leak gets none of it.
+const MIN_LEAK_RESERVE: usize = 16;
 
 /// Rejected clients reconnect at once, so at most one rejection is logged per interval.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -44,6 +51,8 @@ pub(super) struct Bounds {
     max: usize,
     /// Above `max`, for clients that hold fewer connections than this. It never exceeds `max.connections`.
     reserve: usize,
+    /// Replaces `reserve` while one client holds most of the connections. It may exceed `max.connections`.
+    leak_reserve: usize,
     max_per_ip: usize,
 }
 
@@ -65,7 +74,8 @@ impl Bounds {
         let affordable = affordable_connections(max_open_files).min(memory.max_connections());
         let configured = nonzero(limit("max.connections"));
         let max = configured.min(affordable);
-        Self { max, reserve: (max / 16).min(configured - max), max_per_ip }
+        let leak_reserve = (max / 16).max(MIN_LEAK_RESERVE).min(affordable + affordable / 16 - max);
+        Self { max, reserve: (max / 16).min(configured - max), leak_reserve, max_per_ip }
     }
 }
 
@@ -149,6 +159,8 @@ impl ConnectionLimits {
         }
         // Small addresses keep their idle connections while a large one leaks.
         let needs_reserve = open.all >= bounds.max && !open.close_idle(from_ip.min(bounds.max / 8));
+        let is_leak = needs_reserve && open.has_client_with(MANY_OPEN.max(bounds.max / 2 + 1));
+        let bounds = if is_leak { Bounds { reserve: bounds.leak_reserve, ..bounds } } else { bounds };
         // A leak that varies its client id, or sends nothing, gets only half of the reserve.
         let reserve = if from_ip < bounds.reserve { bounds.reserve } else { bounds.reserve / 2 };
         if needs_reserve && open.all - bounds.max >= reserve {
@@ -207,6 +219,11 @@ impl Open {
         if address.open == 0 {
             self.by_ip.remove(&ip);
         }
+    }
+
+    fn has_client_with(&self, connections: usize) -> bool {
+        let addresses = self.by_ip.values().filter(|address| address.open >= connections);
+        addresses.flat_map(|address| address.clients.values()).any(|client| client.open >= connections)
     }
 
     /// Closes an idle connection of an address that has at least `min_open` connections. `false` if no client has many.
@@ -306,15 +323,6 @@ impl fmt::Display for Holder {
     }
 }
 
-/// A client id with `*` for all from its first digit on, because libraries number their instances: `producer-*`.
-fn client_name(client_id: &str) -> String {
-    let mut name: String = client_id.chars().take_while(|it| !it.is_ascii_digit()).take(MAX_NAME_CHARS).collect();
-    if name.len() < client_id.len() {
-        name.push('*');
-    }
-    name
-}
-
 #[cfg(test)]
 mod tests {
     use std::future::{pending, ready};
@@ -323,7 +331,7 @@ mod tests {
 
     use super::*;
 
-    const BOUNDS: Bounds = Bounds { max: 64, reserve: 4, max_per_ip: usize::MAX };
+    const BOUNDS: Bounds = Bounds { max: 64, reserve: 4, leak_reserve: 4, max_per_ip: usize::MAX };
     const FULL: Option<TooMany> = Some(TooMany::All(64));
 
     fn connect(limits: &Arc<ConnectionLimits>, host: u8, client_id: &str) -> Result<Slot, TooMany> {
@@ -342,7 +350,7 @@ mod tests {
     #[test]
     fn both_limits_apply_and_closing_frees_a_slot() {
         let limits = Arc::new(ConnectionLimits::default());
-        let bounds = Bounds { max: 3, reserve: 0, max_per_ip: 2 };
+        let bounds = Bounds { max: 3, reserve: 0, leak_reserve: 0, max_per_ip: 2 };
         let (here, there) = (IpAddr::from([127, 0, 0, 1]), IpAddr::from([10, 0, 0, 1]));
         let first = limits.admit(here, bounds).expect("a free slot");
         let _second = limits.admit(here, bounds).expect("a free slot");
@@ -367,6 +375,18 @@ mod tests {
     }
 
     #[test]
+    fn a_configured_limit_is_exceeded_only_while_one_client_holds_most_of_it() {
+        let bounds = Bounds { reserve: 0, leak_reserve: 16, ..BOUNDS };
+        for (held, is_admitted) in [(32, false), (33, true)] {
+            let limits = Arc::<ConnectionLimits>::default();
+            let _open = (connect_many(&limits, 1, "leaky", held), connect_many(&limits, 2, "other", 16));
+            let _rest = connect_many(&limits, 3, "third", 48 - held);
+            let admit = |id: &str| limits.admit(IpAddr::from([10, 0, 0, 1]), bounds).and_then(|mut it| it.identify(id));
+            assert_eq!((admit("leaky-64").is_ok(), admit("doctor").is_ok()), (false, is_admitted));
+        }
+    }
+
+    #[test]
     fn a_new_connection_replaces_the_longest_idle_of_the_client_with_the_most() {
         let limits = Arc::<ConnectionLimits>::default();
         let (quiet, leaked) = (connect_many(&limits, 1, "quiet", 1), connect_many(&limits, 1, "leaky", 20));
@@ -381,7 +401,8 @@ mod tests {
 
     #[test]
     fn a_leak_replaces_no_connection_of_a_small_address() {
-        let (limits, bounds) = (Arc::<ConnectionLimits>::default(), Bounds { max: 128, reserve: 0, ..BOUNDS });
+        let (limits, bounds) =
+            (Arc::<ConnectionLimits>::default(), Bounds { max: 128, reserve: 0, leak_reserve: 0, ..BOUNDS });
         let admit = |host: u8| limits.admit(IpAddr::from([10, 0, 0, host]), bounds);
         let slots = Vec::from_iter((0..128).map(|number| admit(u8::from(number < 15)).expect("a free slot")));
         let offers = Vec::from_iter(slots[..15].iter().map(Slot::offer));
