@@ -3,6 +3,7 @@
 //!
 //! Label cardinality is bounded: about sixty API names, the listener names and the SASL mechanisms.
 
+pub(crate) mod clients;
 mod counters;
 pub(crate) mod group_series;
 

@@ -10,6 +10,7 @@ pub(crate) mod connection_rate;
 use std::future::poll_fn;
 use std::hash::{BuildHasher as _, RandomState};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ use vltava_protocol::versions::ApiKey;
 use vltava_security::Principal;
 
 use crate::config::{BrokerConfig, Values};
+use crate::metrics::clients::Tally;
 use buckets::{Account, Buckets};
 
 /// The usage of all clients of one broker.
@@ -52,6 +54,8 @@ pub(crate) struct Meter<'a> {
     request: Option<Charged<'a>>,
     mutation: Option<Charged<'a>>,
     delay_ms: AtomicU32,
+    /// Where the request counts for `vltava clients`.
+    tally: Option<&'a Arc<Tally>>,
 }
 
 #[derive(Clone, Copy)]
@@ -107,11 +111,25 @@ impl Quotas {
             request: charged(QuotaKey::RequestPercentage),
             mutation: may_mutate.then(|| charged(QuotaKey::ControllerMutationRate)).flatten(),
             delay_ms: AtomicU32::new(0),
+            tally: None,
         }
     }
 }
 
-impl Meter<'_> {
+impl<'a> Meter<'a> {
+    pub(crate) fn counting_in(self, tally: &'a Arc<Tally>) -> Self {
+        Self { tally: Some(tally), ..self }
+    }
+
+    pub(crate) fn tally(&self) -> Option<&'a Tally> {
+        self.tally.map(Arc::as_ref)
+    }
+
+    /// For a response that outlives its request.
+    pub(crate) fn shared_tally(&self) -> Option<Arc<Tally>> {
+        self.tally.cloned()
+    }
+
     /// Runs a request's handler, and charges the time that it occupies a thread. Time spent waiting is free.
     pub(crate) async fn timed<T>(&self, mut handler: Pin<&mut impl Future<Output = T>>) -> T {
         let Some(request) = self.request else { return handler.await };

@@ -10,13 +10,17 @@ use vltava_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use vltava_protocol::versions::ApiKey;
 use vltava_types::{BrokerId, ErrorCode};
 
-use crate::api::request::access::Access;
-use crate::api::{RequestContext, is_served};
+use crate::api::is_served;
+use crate::api::request::access::{Access, AccessContext};
 use crate::schemas;
 
 pub const ACCESS: Access<ApiVersionsRequest> = Access::everyone();
 
-pub async fn handle(context: &RequestContext<'_>, request: ApiVersionsRequest) -> ApiVersionsResponse {
+pub async fn handle(context: &AccessContext<'_>, request: ApiVersionsRequest) -> ApiVersionsResponse {
+    if let Some(tally) = context.meter.tally() {
+        let client_id = context.client_id.unwrap_or_default();
+        tally.on_api_versions(client_id, &request.client_software_name, &request.client_software_version);
+    }
     let apis = ApiKey::ALL.iter().copied().filter(|api| is_served(*api));
     let mut response = respond(&request, context.version, context.broker.node_id, &context.image, apis);
     if response.error_code == ErrorCode::RebootstrapRequired.code() {

@@ -23,7 +23,6 @@ use vltava_protocol::messages::fetch_response::{
 use vltava_protocol::messages::{FetchRequest, FetchResponse, WireId as _};
 use vltava_types::{ErrorCode, LeaderEpoch, TopicId};
 
-use crate::Broker;
 use crate::api::configs::config_resources::configs;
 use crate::api::request::access::{Access, AccessContext};
 use crate::api::request::memory::ENTRY_BYTES;
@@ -57,7 +56,7 @@ pub async fn answer(
 ) -> Result<Answer, Refusal> {
     let Fetched { mut response, records } = handle(context, request, meter.fetch_allowance()).await;
     response.throttle_time_ms = meter.throttle_time_ms();
-    context.broker.counters.on_response(header.api, &response);
+    context.broker.counters.on_response(meter.tally(), header.api, &response);
     let lengths: PerPartition<usize> = records.iter().map(Piece::len).collect();
     let parts = encode_fetch_response(header.version, header.correlation_id, &response, &lengths)?;
     let mut records = records.into_iter();
@@ -124,12 +123,12 @@ async fn handle(context: &AccessContext<'_>, request: FetchRequest, allowance: O
             authorize(&context.with(&RequestContext { image, ..**context }), &plan.partitions, &mut targets);
         }
     }
-    count(context.broker, &targets, &plan.take_request_counts());
+    count(context, &targets, &plan.take_request_counts());
     respond(context, &limits, &plan, &targets)
 }
 
 /// As in Kafka, errors that are expected in normal operation do not count as failures.
-fn count(broker: &Broker, targets: &[Target], mut request_counts: &[u64]) {
+fn count(context: &AccessContext<'_>, targets: &[Target], mut request_counts: &[u64]) {
     use ErrorCode::*;
     let topic_id = |target: &Target| target.id.map(|id| id.topic_id);
     for of_topic in targets.chunk_by(|left, right| topic_id(left) == topic_id(right)) {
@@ -146,7 +145,7 @@ fn count(broker: &Broker, targets: &[Target], mut request_counts: &[u64]) {
             }
             counts.add(TopicCounter::FetchRequests, *requests);
         }
-        broker.counters.on_topic_request(topic_id, counts, || broker.image());
+        context.broker.counters.on_topic_request(context.meter.tally(), topic_id, counts, || context.broker.image());
     }
 }
 

@@ -13,11 +13,14 @@ pub const ACCESS: Access<InitProducerIdRequest> = Access::checked(authorize, |_,
     make!(InitProducerIdResponse { error_code: error.code(), producer_id: -1, producer_epoch: -1 })
 });
 
-pub async fn handle(context: &RequestContext<'_>, request: InitProducerIdRequest) -> InitProducerIdResponse {
+pub async fn handle(context: &AccessContext<'_>, request: InitProducerIdRequest) -> InitProducerIdResponse {
     let (error, producer) = match initialize(context, &request).await {
         Ok(producer) => (ErrorCode::None, producer),
         Err(error) => (downgrade_fenced(error, context.version < 4), ProducerIdAndEpoch::NONE),
     };
+    if let Some(tally) = context.meter.tally().filter(|_| producer.epoch == ProducerEpoch(0)) {
+        tally.on_new_producer_id();
+    }
     make!(InitProducerIdResponse {
         error_code: error.code(),
         producer_id: producer.id.value(),

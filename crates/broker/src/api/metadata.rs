@@ -20,8 +20,9 @@ use crate::api::RequestContext;
 use crate::api::create_topics::authorize_creation;
 use crate::api::list_partition_reassignments::hide_new_replicas;
 use crate::api::request::access::{Access, AccessContext};
-use crate::api::request::audit::Change;
+use crate::api::request::audit::changes;
 use crate::api::request::routing::{image_after_failover, presumed_fenced};
+use crate::metrics::clients::{Kind, Trouble};
 use crate::topic_creation::{is_internal, is_valid_name};
 
 /// How long a request waits for automatic topic creation. After that the client retries.
@@ -73,6 +74,7 @@ pub async fn handle(context: &AccessContext<'_>, request: MetadataRequest) -> Me
     if wanted.is_large(&image) {
         context.budget.take_thread().await;
     }
+    count_lookup(context, &image, &wanted);
 
     let (broker, listener) = (&**context.broker, context.connection.listener.as_str());
     let hidden = presumed_fenced(broker, &image).filter(|_| !broker.replicas.may_be_last_survivor());
@@ -195,17 +197,32 @@ fn take_denied(context: &AccessContext<'_>, wanted: &mut Wanted, may_create: boo
     }
 }
 
+/// Tools probe for the topics of optional services, whose names begin with `_`.
+fn count_lookup(context: &AccessContext<'_>, image: &ClusterImage, wanted: &Wanted) {
+    let (Some(tally), Wanted::Named(names)) = (context.meter.tally(), wanted) else { return };
+    if !names.is_empty() {
+        tally.on_topic_lookup(wanted.has_leader(image, context.broker.node_id));
+    }
+    if let Some(name) = names.iter().find(|name| !name.starts_with('_') && image.topic_id(name).is_none()) {
+        let trouble = Trouble::new(Kind::MissingTopic, context.connection.peer.ip());
+        let trouble = trouble.of(context.principal, context.client_id).with_topic(name);
+        let cause = if is_valid_name(name) { "it is not created automatically" } else { "the name is invalid" };
+        context.broker.counters.clients.on_trouble(trouble, cause);
+    }
+}
+
 fn audit_creation(
     context: &AccessContext<'_>,
     image: &ClusterImage,
     names: &BTreeSet<String>,
     refused: &BTreeMap<String, ErrorCode>,
 ) {
-    for name in names {
+    let created = names.iter().flat_map(|name| {
         let missing = refused.get(name).copied().unwrap_or(ErrorCode::RequestTimedOut);
         let error_code = image.topic_id(name).map_or(missing, |_| ErrorCode::None).code();
-        context.record_change(&Change { description: format!("create topic {name} automatically"), error_code });
-    }
+        changes::create_topic_automatically(image, name, error_code)
+    });
+    context.record_changes(&Vec::from_iter(created));
 }
 
 fn missing_names(image: &ClusterImage, wanted: &Wanted) -> BTreeSet<String> {

@@ -129,7 +129,7 @@ macro_rules! handlers {
                     let answer = respond_within(caller.budget, header, &response);
                     // With an exhausted budget this response is discarded, and the request is retried or rejected.
                     if !caller.budget.is_exhausted() {
-                        context.broker.counters.on_response(header.api, &response);
+                        context.broker.counters.on_response(caller.meter.tally(), header.api, &response);
                     }
                     answer
                 })*

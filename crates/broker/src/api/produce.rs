@@ -31,6 +31,7 @@ use crate::api::request::access::{Access, AccessContext};
 use crate::api::request::memory::Budget;
 use crate::api::request::routing::{LeaderHints, hosted_partition};
 use crate::api::{Answer, Refusal, RequestContext};
+use crate::metrics::clients::{Kind, Tally, Trouble};
 use crate::metrics::{TopicCounter, TopicCounts};
 use crate::partition::{Acks, AppendError, AppendOptions, Appended, FlushGroup, Partition, ProduceError};
 use crate::quotas::Meter;
@@ -60,6 +61,7 @@ pub async fn begin(
     let appended_at = Instant::now();
     let mut pending = PendingProduce {
         broker: Arc::clone(context.broker),
+        tally: meter.shared_tally(),
         listener: context.connection.listener.clone(),
         version: context.version,
         deadline: appended_at + timeout,
@@ -69,7 +71,7 @@ pub async fn begin(
         Ok(Acks::None) => match pending.first_failure() {
             None => Ok(Answer::Nothing),
             Some((code, failure)) => {
-                context.broker.counters.on_errors(header.api, code.code(), 1);
+                context.broker.counters.on_errors(meter.tally(), header.api, code.code(), 1);
                 Err(Refusal::Unanswerable(failure))
             }
         },
@@ -100,6 +102,7 @@ fn acks(acks: i16) -> Result<Acks, ErrorCode> {
 /// frame: otherwise a slow follower would make every connection hold its records in memory.
 struct PendingProduce {
     broker: Arc<Broker>,
+    tally: Option<Arc<Tally>>,
     listener: String,
     version: i16,
     deadline: Instant,
@@ -219,7 +222,11 @@ async fn append_all(
         }
         if let Ok(topic) = topic {
             let counts = count(&data.partition_data, &partitions);
-            context.broker.counters.on_topic_request(topic.topic_id, counts, || context.broker.image());
+            context
+                .broker
+                .counters
+                .on_topic_request(context.meter.tally(), topic.topic_id, counts, || context.broker.image());
+            note_rejection(context, topic, &data.partition_data, &partitions);
         }
         topics.push(PendingTopic {
             name: data.name.as_str().into(),
@@ -255,6 +262,35 @@ fn count(sent: &[PartitionProduceData], outcomes: &[(i32, Result<Written, Failur
         }
     }
     counts
+}
+
+/// Tells the doctor of the first batch that a retry would not get in. The error's message may quote a record.
+fn note_rejection(
+    context: &AccessContext<'_>,
+    topic: &TopicImage,
+    sent: &[PartitionProduceData],
+    outcomes: &[(i32, Result<Written, Failure>)],
+) {
+    use ErrorCode::*;
+    let mut failures = sent.iter().zip(outcomes).filter_map(|(data, (_, it))| Some((data, it.as_ref().err()?.code)));
+    let is_rejection = |code: ErrorCode| {
+        matches!(
+            code,
+            MessageTooLarge
+                | RecordListTooLarge
+                | InvalidRecord
+                | CorruptMessage
+                | InvalidTimestamp
+                | UnsupportedCompressionType
+                | PolicyViolation
+        )
+    };
+    if let Some((data, code)) = failures.find(|(_, code)| is_rejection(*code)) {
+        let trouble = Trouble::new(Kind::RejectedRecords, context.connection.peer.ip());
+        let trouble = trouble.of(context.principal, context.client_id).with_topic(&topic.name);
+        let bytes = data.records.as_ref().map_or(0, |records| records.len());
+        context.broker.counters.clients.on_trouble(trouble, &format!("{} for a batch of {bytes} bytes", code.name()));
+    }
 }
 
 /// By id from version 13 on, by name before. A name is authorized before it is looked up.
@@ -342,7 +378,7 @@ impl PendingProduce {
             }));
         }
         let mut response = make!(ProduceResponse { responses });
-        self.broker.counters.on_response(ApiKey::Produce, &response);
+        self.broker.counters.on_response(self.tally.as_deref(), ApiKey::Produce, &response);
         if self.version >= 10 {
             let addresses = hints.addresses(&self.broker, &self.listener);
             response.node_endpoints = addresses

@@ -170,6 +170,6 @@ fn count(context: &AccessContext<'_>, id: TopicPartition, records: &Bytes) {
     if !records.is_empty() {
         let mut counts = TopicCounts::default();
         counts.add(TopicCounter::BytesOut, records.len() as u64);
-        context.broker.counters.on_topic_request(id.topic_id, counts, || context.broker.image());
+        context.broker.counters.on_topic_request(context.meter.tally(), id.topic_id, counts, || context.broker.image());
     }
 }

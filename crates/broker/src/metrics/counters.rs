@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use parking_lot::{Mutex, RwLock};
+use vltava_admin_messages::reports::Problem;
 use vltava_metadata::ClusterImage;
 use vltava_protocol::messages::error_name;
 use vltava_protocol::versions::ApiKey;
@@ -15,10 +16,12 @@ use vltava_types::TopicId;
 
 use crate::api::request::error_codes::ErrorCodes;
 use crate::config::BrokerConfig;
+use crate::metrics::clients::{Clients, Tally};
 
 /// What one broker has counted since its start.
 #[derive(Debug)]
 pub struct Counters {
+    pub(crate) clients: Clients,
     errors: Mutex<BTreeMap<(ApiKey, i16), u64>>,
     listeners: BTreeMap<String, ListenerCounters>,
     topics: RwLock<Topics>,
@@ -68,13 +71,24 @@ struct Topics {
 impl Counters {
     pub(crate) fn new(config: &BrokerConfig) -> Self {
         let listeners = config.listeners.iter().map(|listener| (listener.name.clone(), ListenerCounters::default()));
-        Self { errors: Mutex::default(), listeners: listeners.collect(), topics: RwLock::default() }
+        Self {
+            clients: Clients::new(),
+            errors: Mutex::default(),
+            listeners: listeners.collect(),
+            topics: RwLock::default(),
+        }
     }
 
     /// How often each API has responded with each error: the names of both, and the count.
     #[must_use]
     pub fn errors(&self) -> Vec<(&'static str, &'static str, u64)> {
         self.errors.lock().iter().map(|((api, code), count)| (api.name(), error_name(*code), *count)).collect()
+    }
+
+    /// The trouble of clients that is still going on, for the doctor.
+    #[must_use]
+    pub fn client_problems(&self) -> Vec<Problem> {
+        self.clients.problems()
     }
 
     /// By listener name.
@@ -97,27 +111,34 @@ impl Counters {
     }
 
     /// Takes no lock for a response without errors.
-    pub(crate) fn on_response(&self, api: ApiKey, response: &impl ErrorCodes) {
+    pub(crate) fn on_response(&self, client: Option<&Tally>, api: ApiKey, response: &impl ErrorCodes) {
         let mut found = BTreeMap::<i16, u64>::new();
         response.for_each_error_code(&mut |code| {
             if code != 0 {
                 *found.entry(code).or_default() += 1;
             }
         });
-        found.into_iter().for_each(|(code, count)| self.on_errors(api, code, count));
+        found.into_iter().for_each(|(code, count)| self.on_errors(client, api, code, count));
     }
 
-    pub(crate) fn on_errors(&self, api: ApiKey, code: i16, count: u64) {
+    pub(crate) fn on_errors(&self, client: Option<&Tally>, api: ApiKey, code: i16, count: u64) {
+        if let Some(client) = client {
+            client.on_errors(code, count);
+        }
         *self.errors.lock().entry((api, code)).or_default() += count;
     }
 
     /// `current_image` is called only for a topic's first request, which also forgets deleted topics if they are many.
     pub(crate) fn on_topic_request(
         &self,
+        client: Option<&Tally>,
         topic_id: TopicId,
         counts: TopicCounts,
         current_image: impl FnOnce() -> Arc<ClusterImage>,
     ) {
+        if let Some(client) = client {
+            client.on_topic(topic_id, counts);
+        }
         if let Some(counters) = self.topics.read().by_id.get(&topic_id) {
             return counts.add_to(counters);
         }
@@ -191,14 +212,19 @@ mod tests {
 
     #[test]
     fn deleted_topics_are_forgotten_and_stay_in_the_total() {
-        let counters = Counters { errors: Mutex::default(), listeners: BTreeMap::new(), topics: RwLock::default() };
+        let counters = Counters {
+            clients: Clients::new(),
+            errors: Mutex::default(),
+            listeners: BTreeMap::new(),
+            topics: RwLock::default(),
+        };
         let mut counts = TopicCounts::default();
         counts.add(TopicCounter::BytesIn, 10);
         for round in 1..=100 {
             let (mut image, topic_id) = (ClusterImage::default(), TopicId::from_random([round; 16]));
             image.replay(&MetadataRecord::Topic { topic_id, name: "recreated".to_owned() });
             let image = Arc::new(image);
-            counters.on_topic_request(topic_id, counts, || Arc::clone(&image));
+            counters.on_topic_request(None, topic_id, counts, || Arc::clone(&image));
             let (total, by_name) = counters.topics(&image);
             assert_eq!(total.get(TopicCounter::BytesIn), 10 * u64::from(round));
             assert_eq!(by_name, [("recreated", counts)]);

@@ -11,6 +11,7 @@
 //! - [`admission`] limits what a request allocates.
 //! - [`super::buffers`] limits what waits in all connections together.
 
+mod abandoned;
 mod discovery;
 mod encrypted;
 mod login;
@@ -42,6 +43,7 @@ use crate::api::request::admission::{self, HANDOVER_TIMEOUT};
 use crate::api::request::memory::{Budget, Share};
 use crate::api::{Answer, Caller, CatchUpTimeout, ConnectionInfo, Grants, Refusal, RequestContext, api_versions};
 use crate::metrics::ListenerCounters;
+use crate::metrics::clients::{Kind, Tally, Trouble};
 use crate::network::connection::discovery::Discovery;
 use crate::network::connection::encrypted::EncryptedSink;
 use crate::network::connection::login::{Channel, Session};
@@ -91,6 +93,10 @@ pub(crate) async fn serve(
         } else if matches!(ended, Ended::OverLimit(_) | Ended::Replaced) {
             counters.over_limit.fetch_add(1, Ordering::Relaxed);
         }
+    }
+    if matches!(&ended, Ok(Err(Ended::Read(error))) if error.is_tls_handshake()) {
+        let trouble = Trouble::new(Kind::TlsOnPlaintext, peer.ip());
+        broker.counters.clients.on_trouble(trouble, &format!("listener {listener} does not use TLS"));
     }
     match ended {
         Ok(Ok(())) => debug!(%peer, listener, "connection ended"),
@@ -215,20 +221,24 @@ async fn handle_requests<R: AsyncRead + Unpin>(
 ) -> Result<(), Ended> {
     let idle = broker.config.network.connections_max_idle;
     let (catch_up_timeout, grants) = (CatchUpTimeout::default(), Grants::default());
+    let (clients, tally) = (&broker.counters.clients, &Arc::<Tally>::default());
     let mut session = None;
     if let Some(config) = sasl {
         let logged_in = tokio::select! {
             biased;
             () = stopped(stopping) => return Ok(()),
-            logged_in = Session::log_in(Channel { broker, info, frames, responses }, &config) => logged_in?,
+            logged_in = Session::log_in(Channel { broker, info, frames, responses, tally }, &config) => logged_in?,
         };
         principal = session.insert(logged_in).login.principal.clone();
     }
+    let mut attached = tally.take_client_id().map(|client_id| clients.attach(info, &principal, &client_id, tally));
     let mut discovery = Discovery::new(broker);
     let share_sessions = ConnectionGuard::new(broker);
     // Of the last request's API, which a busy connection repeats.
     let mut durations: Option<(ApiKey, Histogram)> = None;
     let mut is_first_request = true;
+    // How long the last request has made the next one wait.
+    let mut delay = Duration::ZERO;
     loop {
         responses.wait_until_below(MAX_UNWRITTEN_BYTES).await;
         // The frame comes first, because waiting for the stop takes a lock that all connections share.
@@ -248,17 +258,20 @@ async fn handle_requests<R: AsyncRead + Unpin>(
                 tokio::select! {
                     biased;
                     () = stopped(stopping) => return Ok(()),
-                    renewed = session.renew(Channel { broker, info, frames, responses }, header, body) => renewed?,
+                    renewed = session.renew(Channel { broker, info, frames, responses, tally }, header, body) => renewed?,
                 }
                 continue;
             }
             session.check(broker, info)?;
         }
-        if let Ok(Incoming::Request { header, .. }) = &incoming {
+        let mut is_begun_early = false;
+        if let Ok(Incoming::Request { header, body }) = &incoming {
             if std::mem::take(&mut is_first_request)
                 && let Some(slot) = &mut slot
             {
                 slot.identify(header.client_id.as_deref().unwrap_or_default()).inspect_err(|limit| {
+                    let trouble = Trouble::new(Kind::Refused, info.peer.ip());
+                    clients.on_trouble(trouble.of(&principal, header.client_id.as_deref()), &limit.to_string());
                     if slot.should_log_rejection(Instant::now()) {
                         warn!(peer = %info.peer, listener = info.listener, "connection refused: {limit}");
                     }
@@ -266,6 +279,14 @@ async fn handle_requests<R: AsyncRead + Unpin>(
             }
             // A share consumer is silent while it processes records, and would lose them with its connection.
             slot.take_if(|_| header.api == ApiKey::ShareFetch);
+            if attached.is_none() && !info.is_schema_registry() {
+                attached =
+                    Some(clients.attach(info, &principal, header.client_id.as_deref().unwrap_or_default(), tally));
+            }
+            is_begun_early = abandoned::is_possible(header, body, delay) && !responses.has_unwritten();
+            if is_begun_early {
+                Box::pin(abandoned::rule_out(responses, delay)).await;
+            }
         }
         let mut meter = Meter::default();
         let answer = match incoming {
@@ -286,7 +307,8 @@ async fn handle_requests<R: AsyncRead + Unpin>(
                     "request"
                 );
                 if !info.is_schema_registry() {
-                    meter = broker.quotas.meter(&image.client_quotas, &principal, client_id, header.api);
+                    meter =
+                        broker.quotas.meter(&image.client_quotas, &principal, client_id, header.api).counting_in(tally);
                 }
                 let version = header.version;
                 let context =
@@ -312,12 +334,14 @@ async fn handle_requests<R: AsyncRead + Unpin>(
                         never = release_while_waiting(&mut share, header.api) => match never {},
                     }
                 };
-                let answer = answer.map_err(|refusal| Ended::Refused { refusal, client_id: client_name(&header) })?;
+                tally.on_request(header.api, meter.delay());
+                let refused = |refusal| Ended::Refused { refusal, client_id: client_name(&header) };
+                let answer = answer.map_err(refused)?;
                 let (answer, lease) = budget.attach(answer.ok_or(Ended::OverBudget)?);
                 if let Some(lease) = lease {
                     responses.add_lease(lease);
                 }
-                answer
+                if is_begun_early { abandoned::rest_of(answer).map_err(refused)? } else { answer }
             }
             Ok(Incoming::NotBuilt { api_key, version, response }) => {
                 debug!(peer = %info.peer, api_key, version, "rejecting a request for an unimplemented API");
@@ -329,7 +353,8 @@ async fn handle_requests<R: AsyncRead + Unpin>(
         frames.on_served();
         drop(share);
         responses.send(answer).await;
-        if !meter.delay().is_zero() && tokio::time::timeout(meter.delay(), stopped(stopping)).await.is_ok() {
+        delay = meter.delay();
+        if !delay.is_zero() && tokio::time::timeout(delay, stopped(stopping)).await.is_ok() {
             return Ok(());
         }
     }

@@ -54,12 +54,13 @@ pub(super) struct Conversation<'a, L> {
 /// Why a login failed. The connection is closed after `response`.
 #[derive(Default)]
 pub(super) struct Failure {
-    /// For the audit log only.
-    reason: String,
+    /// For the operator only.
+    pub reason: String,
     /// The name that the client claimed.
-    user: Option<String>,
+    pub user: Option<String>,
     pub response: Option<Bytes>,
     is_disconnect: bool,
+    is_timeout: bool,
 }
 
 /// How the mechanism's messages are framed.
@@ -88,9 +89,12 @@ impl<'a, L: LoginChannel> Conversation<'a, L> {
         handshake: Option<(Header, Bytes)>,
     ) -> Result<Login, Option<Failure>> {
         let limit = self.config.login_timeout();
-        let outcome = tokio::time::timeout(limit, Box::pin(self.exchange(handshake)))
-            .await
-            .unwrap_or_else(|_| Err(Failure::new(format!("no login within vltava.sasl.login.timeout.ms ({limit:?})"))));
+        let outcome = tokio::time::timeout(limit, Box::pin(self.exchange(handshake))).await.unwrap_or_else(|_| {
+            Err(Failure {
+                is_timeout: true,
+                ..Failure::new(format!("no login within vltava.sasl.login.timeout.ms ({limit:?})"))
+            })
+        });
         let (peer, listener, reauthentication) = (info.peer, info.listener.as_str(), self.previous.is_some());
         let mechanism = self.mechanism.map(Mechanism::name);
         match &outcome {
@@ -248,6 +252,11 @@ impl Envelope {
 impl Failure {
     pub(super) fn new(reason: impl ToString) -> Self {
         Self { reason: reason.to_string(), ..Self::default() }
+    }
+
+    /// Whether the client has only kept silent or left, as a health check does.
+    pub(super) const fn is_probe(&self) -> bool {
+        self.user.is_none() && (self.is_timeout || self.is_disconnect)
     }
 
     pub(super) fn disconnect() -> Self {

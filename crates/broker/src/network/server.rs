@@ -27,6 +27,7 @@ use vltava_replica::memory::MemoryBudget;
 use crate::Broker;
 use crate::api::ConnectionInfo;
 use crate::config::{BrokerConfig, HostPort, Listener};
+use crate::metrics::clients::{self, Kind, Trouble};
 use crate::network::connection::Accepted;
 use crate::network::limits::{Bounds, ConnectionLimits, Slot, TooMany};
 use crate::network::stream::Stream;
@@ -75,10 +76,19 @@ struct Shared {
 }
 
 impl Shared {
+    fn on_trouble(&self, kind: Kind, info: &ConnectionInfo, cause: impl std::fmt::Display) {
+        let broker = self.broker.borrow().clone();
+        if let Some(broker) = broker {
+            let cause = format!("{cause} (listener {})", info.listener);
+            broker.counters.clients.on_trouble(Trouble::new(kind, info.peer.ip()), &cause);
+        }
+    }
+
     /// Takes a connection slot, and waits for the limits on the rate of connections. `None` if the connection must close.
     async fn admit(&self, info: &ConnectionInfo) -> Option<Slot> {
         let broker = self.broker.borrow().clone();
         let refuse = |limit: TooMany| {
+            self.on_trouble(Kind::Refused, info, limit);
             if let Some(counters) = broker.as_ref().and_then(|broker| broker.counters.listeners().get(&info.listener)) {
                 counters.over_limit.fetch_add(1, Ordering::Relaxed);
             }
@@ -182,6 +192,7 @@ impl Server {
         }
         broker.security.get_or_init(|| Arc::clone(&self.security));
         broker.handshake_pacer.get_or_init(|| Arc::clone(&self.handshakes));
+        task::spawn(clients::sample_periodically(Arc::downgrade(&broker)));
         self.broker.send_replace(Some(broker));
     }
 
@@ -275,7 +286,13 @@ async fn admit(stream: Detached, info: ConnectionInfo, listener_security: Listen
     let accepted = match receive(stream, &info, &listener_security, &shared).await {
         Ok(Some(received)) => received,
         Ok(None) => return,
-        Err(error) => return debug!(peer = %info.peer, listener = info.listener, "connection dropped: {error}"),
+        Err(error) => {
+            // A probe that only connects ends with another kind of error.
+            if error.kind() == io::ErrorKind::PermissionDenied && listener_security.listener.tls().is_some() {
+                shared.on_trouble(Kind::FailedHandshake, &info, &error);
+            }
+            return debug!(peer = %info.peer, listener = info.listener, "connection dropped: {error}");
+        }
     };
     let broker = tokio::select! {
         biased;

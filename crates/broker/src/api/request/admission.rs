@@ -265,7 +265,7 @@ async fn refuse(
         );
     }
     let code = cause.code(header.api, header.version);
-    context.broker.counters.on_errors(header.api, code.code(), 1);
+    context.broker.counters.on_errors(caller.meter.tally(), header.api, code.code(), 1);
     let response = ErrorResponse::new(header, code, message, caller.meter.throttle_time_ms());
     if let Some(answer) = response.for_whole_request() {
         return answer.map(Some);

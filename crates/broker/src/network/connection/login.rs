@@ -20,6 +20,7 @@ use crate::Broker;
 use crate::api::request::memory::{Budget, Share};
 use crate::api::{Answer, Caller, CatchUpTimeout, ConnectionInfo, Grants, RequestContext};
 use crate::metrics::LoginOutcome;
+use crate::metrics::clients::{Kind, Tally, Trouble};
 use crate::network::connection::reader::{FrameReader, ReadError};
 use crate::network::connection::writer::ResponseQueue;
 use crate::network::connection::{Ended, MAX_UNWRITTEN_BYTES, begin};
@@ -35,6 +36,7 @@ pub(super) struct Channel<'a, R> {
     pub info: &'a ConnectionInfo,
     pub frames: &'a mut FrameReader<R>,
     pub responses: &'a ResponseQueue,
+    pub tally: &'a Arc<Tally>,
 }
 
 /// A channel during one login.
@@ -122,12 +124,19 @@ async fn attempt<R: AsyncRead + Unpin>(
             Ok(Session { login, config: config.clone(), reauthenticated_at: None })
         }
         Err(None) => Err(Ended::NotLoggedIn),
-        Err(Some(Failure { response, .. })) => {
+        Err(Some(failure)) => {
+            if !failure.is_probe() {
+                let trouble = Trouble::new(Kind::FailedLogin, info.peer.ip()).of_user(failure.user.as_deref());
+                broker
+                    .counters
+                    .clients
+                    .on_trouble(trouble, &format!("{} (listener {})", failure.reason, info.listener));
+            }
             broker.logins.count(&info.listener, mechanism, LoginOutcome::Failure);
             tokio::time::sleep(config.failure_delay()).await;
             drop(login_channel);
             // A client that reads nothing must not hold the connection open.
-            let response = channel.responses.send(response.map_or(Answer::Nothing, Answer::Frame));
+            let response = channel.responses.send(failure.response.map_or(Answer::Nothing, Answer::Frame));
             let _ = tokio::time::timeout(super::CLOSING_TIMEOUT, response).await;
             Err(Ended::NotLoggedIn)
         }
@@ -156,8 +165,8 @@ impl<R: AsyncRead + Unpin> LoginChannel for BrokerLoginChannel<'_, '_, R> {
     }
 
     async fn send_api_versions(&mut self, header: &Header, body: Bytes) -> Result<bool, Failure> {
-        let Channel { broker, info, .. } = *self.channel;
-        let (anonymous, no_quotas) = (Principal::anonymous(), Meter::default());
+        let Channel { broker, info, tally, .. } = *self.channel;
+        let (anonymous, no_quotas) = (Principal::anonymous(), Meter::default().counting_in(tally));
         let context = RequestContext {
             broker,
             image: broker.image(),

@@ -98,6 +98,11 @@ impl ReadError {
     pub(super) fn is_ordinary(&self) -> bool {
         matches!(self, Self::Io(_))
     }
+
+    /// Whether the length is really the start of a TLS record: a handshake, of version 3.x.
+    pub(super) const fn is_tls_handshake(&self) -> bool {
+        matches!(self, Self::TooLarge { length, .. } if *length >> 16 == 0x1603)
+    }
 }
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {

@@ -1,0 +1,111 @@
+//! What one connection has done since it was last collected. This is all of the accounting that a request runs.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use vltava_admin_messages::clients::Counts;
+use vltava_protocol::versions::ApiKey;
+use vltava_types::TopicId;
+
+use super::printable;
+use crate::metrics::{TopicCounter, TopicCounts};
+
+/// The most topics for which a client's traffic is counted separately.
+pub(super) const MAX_TOPICS: usize = 5000;
+
+/// Belongs to one connection, so its lock is not contended.
+#[derive(Debug, Default)]
+pub(crate) struct Tally(Mutex<Pending>);
+
+#[derive(Debug, Default)]
+pub(super) struct Pending {
+    pub counts: Counts<u64>,
+    pub topics: BTreeMap<TopicId, TopicTraffic>,
+    pub lacks_topics: bool,
+    pub errors: BTreeMap<i16, u64>,
+    pub software: Option<String>,
+    /// The requests that asked where a topic or a coordinator is.
+    pub lookups: u64,
+    /// Those for a topic with a partition that this broker leads.
+    pub local_lookups: u64,
+    pub is_past_bootstrap: bool,
+    client_id: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct TopicTraffic {
+    pub counts: Counts<u64>,
+    pub is_written: bool,
+    pub is_read: bool,
+}
+
+impl Tally {
+    pub(crate) fn on_request(&self, api: ApiKey, throttled: Duration) {
+        let mut pending = self.0.lock();
+        pending.counts.requests += 1;
+        pending.counts.throttled_ms += throttled.as_millis() as u64;
+        match api {
+            ApiKey::ApiVersions | ApiKey::Metadata | ApiKey::InitProducerId => {}
+            ApiKey::FindCoordinator => pending.lookups += 1,
+            _ => pending.is_past_bootstrap = true,
+        }
+    }
+
+    /// Call it once for each topic of a request.
+    pub(crate) fn on_topic(&self, topic_id: TopicId, counted: TopicCounts) {
+        let counts = Counts {
+            bytes_in: counted.get(TopicCounter::BytesIn),
+            records_in: counted.get(TopicCounter::RecordsIn),
+            bytes_out: counted.get(TopicCounter::BytesOut),
+            ..Counts::default()
+        };
+        let is_write = counted.get(TopicCounter::ProduceRequests) > 0;
+        let mut pending = self.0.lock();
+        pending.counts = pending.counts + counts;
+        if !is_write && counts.bytes_out + counted.get(TopicCounter::FetchRequests) == 0 {
+            return;
+        }
+        if pending.topics.len() >= MAX_TOPICS && !pending.topics.contains_key(&topic_id) {
+            pending.lacks_topics = true;
+            return;
+        }
+        let topic = pending.topics.entry(topic_id).or_default();
+        topic.counts = topic.counts + Counts { requests: 1, ..counts };
+        topic.is_written |= is_write;
+        topic.is_read |= !is_write;
+    }
+
+    pub(crate) fn on_errors(&self, code: i16, count: u64) {
+        *self.0.lock().errors.entry(code).or_default() += count;
+    }
+
+    pub(crate) fn on_new_producer_id(&self) {
+        self.0.lock().counts.new_producer_ids += 1;
+    }
+
+    pub(crate) fn on_topic_lookup(&self, is_led_here: bool) {
+        let mut pending = self.0.lock();
+        pending.lookups += 1;
+        pending.local_lookups += u64::from(is_led_here);
+    }
+
+    /// Old clients send no name of their software.
+    pub(crate) fn on_api_versions(&self, client_id: &str, software_name: &str, software_version: &str) {
+        let mut pending = self.0.lock();
+        pending.client_id = Some(printable(client_id));
+        if !software_name.is_empty() {
+            pending.software =
+                Some(printable(&format!("{} {}", printable(software_name), printable(software_version))));
+        }
+    }
+
+    /// That of an ApiVersions request before the login.
+    pub(crate) fn take_client_id(&self) -> Option<String> {
+        self.0.lock().client_id.take()
+    }
+
+    pub(super) fn take(&self) -> Pending {
+        std::mem::take(&mut *self.0.lock())
+    }
+}

@@ -1,0 +1,327 @@
+//! Decides when a client's failures are trouble that goes on, and words it. The time is an argument.
+//!
+//! One failure is a mistake, and a short burst is a restart. Trouble begins when failures repeat for some time, and ends
+//! after a [`QUIET_PERIOD`]. Both are events, and the doctor reports the time between them.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use vltava_admin_messages::reports::Problem;
+use vltava_security::Principal;
+use vltava_types::event::{Category, Event, EventKind};
+
+use super::{client_name, printable};
+
+const QUIET_PERIOD: Duration = Duration::from_secs(60);
+
+/// The most troubles of one kind. Further ones are only counted.
+const MAX_TROUBLES: usize = 500;
+
+/// The most troubles of one kind at one address. Further ones count for the address as a whole.
+const MAX_PER_ADDRESS: usize = 16;
+
+/// The doctor names this many troubles of each kind.
+const MAX_NAMED: usize = 3;
+
+const ENDED: EventKind = EventKind::info("client-trouble-ended", Category::Client);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Kind {
+    FailedLogin,
+    FailedHandshake,
+    TlsOnPlaintext,
+    Refused,
+    Unreachable,
+    RejectedRecords,
+    MissingTopic,
+    ConnectionLeak,
+    ProducerIdLeak,
+    Throttled,
+}
+
+/// What fails, and for whom.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Trouble {
+    pub(super) kind: Kind,
+    pub(super) address: IpAddr,
+    user: Option<String>,
+    client: Option<String>,
+    topic: Option<String>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Troubles {
+    by_kind: BTreeMap<Kind, BTreeMap<Trouble, Episode>>,
+    /// When a kind last exceeded [`MAX_TROUBLES`].
+    overflowed: BTreeMap<Kind, Instant>,
+}
+
+#[derive(Debug)]
+struct Episode {
+    first: Instant,
+    last: Instant,
+    count: u64,
+    cause: String,
+    has_begun: bool,
+}
+
+/// When failures of a kind become trouble, and how it is worded.
+struct Rule {
+    event: EventKind,
+    min_count: u64,
+    min_seconds: u64,
+    /// Completes a sentence whose subject is the client.
+    what: &'static str,
+    fix: &'static str,
+}
+
+impl Kind {
+    const fn rule(self) -> Rule {
+        const fn warning(name: &'static str, from: (u64, u64), what: &'static str, fix: &'static str) -> Rule {
+            Rule {
+                event: EventKind::warning(name, Category::Client),
+                min_count: from.0,
+                min_seconds: from.1,
+                what,
+                fix,
+            }
+        }
+        match self {
+            Self::FailedLogin => warning(
+                "client-login-failing",
+                (5, 10),
+                "keeps failing to log in",
+                "Correct the client's credentials, sasl.mechanism or security.protocol, or stop it.",
+            ),
+            Self::FailedHandshake => warning(
+                "client-handshake-failing",
+                (5, 10),
+                "keeps failing the handshake of a TLS listener",
+                "Check the client's security.protocol, port, trust store and certificate.",
+            ),
+            Self::TlsOnPlaintext => warning(
+                "client-tls-on-plaintext",
+                (5, 10),
+                "keeps starting TLS handshakes",
+                "Correct the client's security.protocol, or give it the port of a TLS listener.",
+            ),
+            Self::Refused => warning(
+                "client-connections-refused",
+                (5, 10),
+                "keeps having its connections refused",
+                "`vltava clients` shows who holds or opens the connections. Restart that client, or raise the limit.",
+            ),
+            Self::Unreachable => warning(
+                "client-cannot-reach-broker",
+                (5, 10),
+                "keeps bootstrapping, and never connects to the advertised address",
+                "Set advertised.listeners to an address that this client can reach, and restart the broker.",
+            ),
+            Self::RejectedRecords => warning(
+                "client-records-rejected",
+                (5, 10),
+                "keeps sending records that are rejected",
+                "Correct the producer, or change the topic's config that it violates, such as max.message.bytes.",
+            ),
+            Self::MissingTopic => warning(
+                "client-topic-missing",
+                (5, 20),
+                "keeps asking for a topic that does not exist",
+                "Correct the name in the client, or create the topic with `vltava topics create`.",
+            ),
+            Self::ConnectionLeak => warning(
+                "client-leaks-connections",
+                (4, 30),
+                "seems to leak connections",
+                "Make the application close or reuse its Kafka clients. A restart frees the connections.",
+            ),
+            Self::ProducerIdLeak => warning(
+                "client-leaks-producer-ids",
+                (100, 15),
+                "keeps creating producers",
+                "Make the application reuse one producer. Brokers keep the state of each for producer.id.expiration.ms.",
+            ),
+            Self::Throttled => Rule {
+                event: EventKind::info("client-throttled", Category::Client),
+                min_count: 3,
+                min_seconds: 15,
+                what: "stays throttled",
+                fix: "",
+            },
+        }
+    }
+}
+
+impl Trouble {
+    pub(crate) const fn new(kind: Kind, address: IpAddr) -> Self {
+        Self { kind, address, user: None, client: None, topic: None }
+    }
+
+    pub(crate) fn of(self, principal: &Principal, client_id: Option<&str>) -> Self {
+        let client = client_id.filter(|id| !id.is_empty()).map(|id| printable(&client_name(id)));
+        Self { client, ..self.of_user((*principal != Principal::anonymous()).then(|| principal.name())) }
+    }
+
+    pub(crate) fn of_user(self, user: Option<&str>) -> Self {
+        Self { user: user.map(printable), ..self }
+    }
+
+    pub(crate) fn with_topic(self, topic: &str) -> Self {
+        Self { topic: Some(printable(topic)), ..self }
+    }
+
+    fn who(&self) -> String {
+        let client = self.client.as_ref().map_or_else(|| "a client".to_owned(), |name| format!("client \"{name}\""));
+        let user = self.user.as_ref().map(|user| format!(" of user \"{user}\"")).unwrap_or_default();
+        format!("{client}{user} at {}", self.address)
+    }
+
+    fn event(&self, kind: EventKind, message: String, episode: &Episode) -> Event {
+        let mut event =
+            Event::new(kind, message).with_detail("address", self.address).with_detail("count", episode.count);
+        for (name, value) in [("user", &self.user), ("client_id", &self.client)] {
+            event.details.extend(value.clone().map(|value| (name, value)));
+        }
+        self.topic.iter().fold(event, |event, topic| event.with_topic(topic, []))
+    }
+}
+
+impl Episode {
+    fn seconds(&self) -> u64 {
+        (self.last - self.first).as_secs()
+    }
+
+    fn is_over(&self, now: Instant) -> bool {
+        now - self.last >= QUIET_PERIOD
+    }
+
+    fn describe(&self, trouble: &Trouble) -> String {
+        let topic = trouble.topic.as_ref().map(|topic| format!(" (topic {topic})")).unwrap_or_default();
+        format!("{}{topic}: {}", trouble.kind.rule().what, self.cause)
+    }
+}
+
+impl Troubles {
+    /// Returns an event if the trouble begins now.
+    pub fn note(&mut self, mut trouble: Trouble, count: u64, cause: &str, now: Instant) -> Option<Event> {
+        let (kind, rule) = (trouble.kind, trouble.kind.rule());
+        let episodes = self.by_kind.entry(kind).or_default();
+        if !episodes.contains_key(&trouble) {
+            let whole_address = Trouble::new(kind, trouble.address);
+            let neighbors = episodes.range(&whole_address..).take_while(|(it, _)| it.address == trouble.address);
+            if neighbors.count() >= MAX_PER_ADDRESS {
+                trouble = whole_address;
+            }
+        }
+        if episodes.len() >= MAX_TROUBLES && !episodes.contains_key(&trouble) {
+            self.overflowed.insert(kind, now);
+            return None;
+        }
+        let new = || Episode { first: now, last: now, count: 0, cause: String::new(), has_begun: false };
+        let episode = episodes.entry(trouble.clone()).or_insert_with(new);
+        (episode.last, episode.count, episode.cause) = (now, episode.count + count, printable(cause));
+        if episode.has_begun || episode.count < rule.min_count || episode.seconds() < rule.min_seconds {
+            return None;
+        }
+        episode.has_begun = true;
+        Some(trouble.event(rule.event, format!("{} {}", trouble.who(), episode.describe(&trouble)), episode))
+    }
+
+    /// Forgets what is over, and returns an event for each trouble that has ended.
+    pub fn expire(&mut self, now: Instant, topic_exists: impl Fn(&str) -> bool) -> Vec<Event> {
+        let is_over = |trouble: &Trouble, episode: &mut Episode| {
+            episode.is_over(now)
+                || (trouble.kind == Kind::MissingTopic && trouble.topic.as_deref().is_some_and(&topic_exists))
+        };
+        let mut events = vec![];
+        for episodes in self.by_kind.values_mut() {
+            for (trouble, episode) in episodes.extract_if(.., &is_over).filter(|(_, episode)| episode.has_begun) {
+                let (name, seconds) = (trouble.kind.rule().event.name, episode.seconds());
+                let message = format!("{name} has ended for {}, after {seconds} s", trouble.who());
+                events.push(trouble.event(ENDED, message, &episode).with_detail("trouble", name));
+            }
+        }
+        events
+    }
+
+    /// A quota at work is no problem.
+    pub fn problems(&self, now: Instant) -> Vec<Problem> {
+        let mut problems = vec![];
+        for (kind, episodes) in self.by_kind.iter().filter(|(kind, _)| kind.rule().event.is_warning) {
+            let Rule { what, fix, .. } = kind.rule();
+            let mut ongoing = Vec::from_iter(episodes.iter().filter(|(_, it)| it.has_begun && !it.is_over(now)));
+            ongoing.sort_by_key(|(_, episode)| std::cmp::Reverse(episode.count));
+            problems.extend(ongoing.iter().take(MAX_NAMED).map(|(trouble, episode)| {
+                let (who, seconds) = (trouble.who(), episode.seconds());
+                Problem::warning(format!("has seen for {seconds} s that {who} {}", episode.describe(trouble)), fix)
+            }));
+            let has_overflowed = self.overflowed.get(kind).is_some_and(|at| now - *at < QUIET_PERIOD);
+            let more = match ongoing.len().saturating_sub(MAX_NAMED) {
+                _ if has_overflowed => format!("more than {MAX_TROUBLES} cases"),
+                0 => continue,
+                count => format!("{count} more cases"),
+            };
+            problems.push(Problem::warning(format!("has {more} of a client that {what}"), "See `vltava events`."));
+        }
+        problems
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn trouble(kind: Kind, user: &str) -> Trouble {
+        Trouble::new(kind, IpAddr::from([10, 0, 0, 1])).of_user(Some(user))
+    }
+
+    /// Notes a failure at each of these seconds. Returns the events' messages, and the doctor's problems at the end.
+    fn check(kind: Kind, seconds: impl IntoIterator<Item = u32>) -> (Vec<String>, Vec<String>) {
+        let (mut troubles, start, mut events) = (Troubles::default(), Instant::now(), vec![]);
+        let mut now = start;
+        for second in seconds {
+            now = start + second * SECOND;
+            events.extend(troubles.expire(now, |_| false));
+            events.extend(troubles.note(trouble(kind, "bob\n"), 1, "why", now));
+        }
+        let problems = troubles.problems(now).into_iter().map(|problem| problem.text);
+        (events.into_iter().map(|event| event.message).collect(), problems.collect())
+    }
+
+    #[test]
+    fn a_burst_and_rare_failures_are_no_trouble() {
+        assert_eq!(check(Kind::FailedLogin, [1; 100]), (vec![], vec![]));
+        assert_eq!(check(Kind::FailedLogin, (0..100).map(|number| number * 61)), (vec![], vec![]));
+    }
+
+    #[test]
+    fn repeated_failures_are_one_event_and_a_problem_until_they_stop() {
+        let who = r#"a client of user "bob\n" at 10.0.0.1"#;
+        let (events, problems) = check(Kind::FailedLogin, 0..=30);
+        assert_eq!(events, [format!("{who} keeps failing to log in: why")]);
+        assert_eq!(problems, [format!("has seen for 30 s that {who} keeps failing to log in: why")]);
+        let (events, problems) = check(Kind::FailedLogin, (0..=30).chain([90]));
+        assert_eq!(events[1..], [format!("client-login-failing has ended for {who}, after 30 s")]);
+        assert!(problems.is_empty());
+    }
+
+    #[test]
+    fn throttling_is_an_event_and_no_problem() {
+        let (events, problems) = check(Kind::Throttled, 0..=30);
+        assert_eq!((events.len(), problems.len()), (1, 0));
+    }
+
+    #[test]
+    fn invented_names_count_for_their_address() {
+        let (mut troubles, start) = (Troubles::default(), Instant::now());
+        for second in 0..1000 {
+            troubles.note(trouble(Kind::FailedLogin, &second.to_string()), 1, "why", start + second * SECOND);
+        }
+        assert_eq!(troubles.by_kind[&Kind::FailedLogin].len(), MAX_PER_ADDRESS + 1);
+        assert!(troubles.problems(start + 1000 * SECOND)[0].text.contains("a client at 10.0.0.1 keeps failing"));
+    }
+}
