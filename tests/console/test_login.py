@@ -14,12 +14,13 @@ from harness import certificates
 from harness.processes import binary, free_ports, wait_for
 
 ROUTES = {
-    None: ["cluster", "throughput", "topics", "topics/lag?names=a", "topic?name=a", "topic/configs?name=a", "groups",
-           "group?name=a", "transactions", "users", "acls", "quotas", "broker/configs?id=1",
+    None: ["events",
+           "cluster", "throughput", "topics", "topics/lag?names=a", "topic?name=a", "topic/configs?name=a", "groups",
+           "group?name=a", "clients", "transactions", "users", "acls", "quotas", "broker/configs?id=1",
            "broker/directories?id=1", "subjects", "subject?name=a", "mirrors", "queues", "queue?name=a",
            "queue/configs?name=a", "mirror?name=a", "job?job=a", "schema?id=1", "cluster/offers",
            "topic/offers?name=a", "group/offers?name=a", "findings", "broker/can-stop?id=1",
-           "group/retention?name=a"],
+           "group/history?name=a", "group/retention?name=a"],
     "POST": ["topics/create", "topic/configs", "topic/partitions", "topic/delete", "records", "produce",
              "group/preview", "group/reset", "group/delete", "transactions/abort", "users", "acls", "acls/delete",
              "connect", "connect/plugins", "connect/plugin", "connector/status", "connector/config", "connector/topics",

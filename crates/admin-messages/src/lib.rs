@@ -6,9 +6,12 @@
 //! Invariant: what `broker`, `mirror` and `remote` share with the tools is here, so that they do not depend on `admin`.
 
 pub mod balancer;
+pub mod clients;
 pub mod elections;
+pub mod events;
 pub mod inventory;
 pub mod mirrors;
+pub mod rebalances;
 pub mod redrive_checks;
 pub mod remedies;
 pub mod reports;

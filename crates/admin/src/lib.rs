@@ -7,9 +7,18 @@
 //!
 //! The folder `aliases` holds three deprecated packages that re-export modules of this crate. No crate uses them.
 
+#[cfg(feature = "tools")]
+pub mod acl_names;
+#[cfg(feature = "tools")]
+pub mod apply;
+#[cfg(feature = "tools")]
+pub mod authorizer;
 pub mod balancer;
 #[cfg(feature = "tools")]
+pub mod clients;
+#[cfg(feature = "tools")]
 pub mod elections;
+pub mod events;
 pub mod failures;
 #[cfg(feature = "tools")]
 pub mod groups;

@@ -3,9 +3,11 @@
 import { get, pause, post, setToken } from "./api.js";
 import { balancerPage } from "./balancer.js";
 import { brokerPage, brokersPage } from "./brokers.js";
+import { clientsPage } from "./clients.js";
 import { connectPage } from "./connect.js";
 import { connectorPage } from "./connector.js";
 import { h, render } from "./dom.js";
+import { eventsPage } from "./events.js";
 import { Findings, findingsPage, healthBadge } from "./findings.js";
 import { sentence } from "./format.js";
 import { groupPage, groupsPage } from "./groups.js";
@@ -30,6 +32,7 @@ const QUORUM_LOST = "The metadata quorum is lost: a majority of its voters is do
 const ROUTES = new Map([
   ["", ["Overview", overviewPage]],
   ["findings", ["Findings", findingsPage]],
+  ["events", ["Events", eventsPage]],
   ["brokers", ["Brokers", brokersPage]],
   ["broker", ["Brokers", brokerPage]],
   ["balancer", ["Balancer", balancerPage]],
@@ -42,6 +45,7 @@ const ROUTES = new Map([
   ["queues", ["Queues", queuesPage]],
   ["queue", ["Queues", queuePage]],
   ["transactions", ["Transactions", transactionsPage]],
+  ["clients", ["Clients", clientsPage]],
   ["security", ["Security", securityPage]],
   ["connect", ["Connect", connectPage]],
   ["connector", ["Connect", connectorPage]],

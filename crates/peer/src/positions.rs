@@ -53,6 +53,9 @@ pub struct LagInfo {
     pub timestamp: Option<TimestampMs>,
 }
 
+/// The result for one position, with the log start offset unless the leader is of an older release.
+pub type WithLogStart = Result<(LagInfo, Option<Offset>), ErrorCode>;
+
 /// A broker that leads partitions.
 pub trait PositionsHandler: Send + Sync + 'static {
     /// Returns one result for each position, in the same order.
@@ -60,6 +63,15 @@ pub trait PositionsHandler: Send + Sync + 'static {
         &self,
         request: PositionsRequest,
     ) -> impl Future<Output = Result<Vec<Result<LagInfo, ErrorCode>>, CallError>> + Send;
+
+    /// As [`PositionsHandler::find`], with each partition's log start offset.
+    fn find_with_log_starts(
+        &self,
+        request: PositionsRequest,
+    ) -> impl Future<Output = Result<Vec<WithLogStart>, CallError>> + Send {
+        let found = self.find(request);
+        async move { Ok(found.await?.into_iter().map(|found| found.map(|lag_info| (lag_info, None))).collect()) }
+    }
 }
 
 /// Adds the service to a plane.
@@ -77,6 +89,16 @@ pub async fn find(
     request: PositionsRequest,
     deadline: Duration,
 ) -> Result<Vec<Result<LagInfo, ErrorCode>>, CallError> {
+    let found = find_with_log_starts(channel, request, deadline).await?;
+    Ok(found.into_iter().map(|found| found.map(|(lag_info, _)| lag_info)).collect())
+}
+
+/// As [`find`], with each partition's log start offset.
+pub async fn find_with_log_starts(
+    channel: impl Into<NodeChannel>,
+    request: PositionsRequest,
+    deadline: Duration,
+) -> Result<Vec<WithLogStart>, CallError> {
     let count = request.positions.len();
     let mut client = messages::positions_client::PositionsClient::new(channel.into())
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
@@ -96,7 +118,7 @@ struct Service<H> {
 impl<H: PositionsHandler> messages::positions_server::Positions for Service<H> {
     async fn find(&self, request: Request<messages::FindRequest>) -> Result<Response<messages::FindResponse>, Status> {
         let request = PositionsRequest::try_from(request.into_inner()).map_err(refuse)?;
-        let found = self.handler.find(request).await.map_err(refuse)?;
+        let found = self.handler.find_with_log_starts(request).await.map_err(refuse)?;
         Ok(Response::new(messages::FindResponse { found: found.into_iter().map(write_found).collect() }))
     }
 }
@@ -152,23 +174,24 @@ fn read_position(message: messages::Position) -> Result<Position, CallError> {
     })
 }
 
-fn write_found(found: Result<LagInfo, ErrorCode>) -> messages::Found {
+fn write_found(found: WithLogStart) -> messages::Found {
     let outcome = match found {
-        Ok(lag_info) => Outcome::Standing(LagInfoMessage {
+        Ok((lag_info, log_start_offset)) => Outcome::Standing(LagInfoMessage {
             high_watermark: lag_info.high_watermark.value(),
             timestamp_ms: lag_info.timestamp.map(TimestampMs::value),
+            log_start_offset: log_start_offset.map(Offset::value),
         }),
         Err(code) => Outcome::Error(i32::from(code.code())),
     };
     messages::Found { outcome: Some(outcome) }
 }
 
-fn read_found(message: messages::Found) -> Result<Result<LagInfo, ErrorCode>, CallError> {
+fn read_found(message: messages::Found) -> Result<WithLogStart, CallError> {
     match message.outcome {
-        Some(Outcome::Standing(lag_info)) if lag_info.high_watermark >= 0 => Ok(Ok(LagInfo {
-            high_watermark: Offset(lag_info.high_watermark),
-            timestamp: lag_info.timestamp_ms.map(TimestampMs),
-        })),
+        Some(Outcome::Standing(lag_info)) if lag_info.high_watermark >= 0 => {
+            let (high_watermark, timestamp) = (Offset(lag_info.high_watermark), lag_info.timestamp_ms.map(TimestampMs));
+            Ok(Ok((LagInfo { high_watermark, timestamp }, lag_info.log_start_offset.map(Offset))))
+        }
         Some(Outcome::Standing(_)) => Err(CallError::Refused("offsets must not be negative".to_owned())),
         Some(Outcome::Error(code)) => {
             let code = i16::try_from(code).ok().and_then(ErrorCode::from_code);

@@ -42,7 +42,7 @@ use vltava_metadata::controller::{FullReplica, LogEnd, LogEvidence};
 use vltava_peer::CallError;
 use vltava_peer::disks::{DiskComparison, DisksHandler};
 use vltava_peer::failures::TransferFailures;
-use vltava_peer::positions::{LagInfo, PositionsHandler, PositionsRequest};
+use vltava_peer::positions::{LagInfo, PositionsHandler, PositionsRequest, WithLogStart};
 use vltava_peer::promises::{PromiseHandler, PromiseRequest, PromiseResponse};
 use vltava_peer::replica::{FollowerFrames, Hello, LeaderFrame, ReplicaHandler};
 use vltava_storage::{LogManager, StorageError};
@@ -568,6 +568,11 @@ impl ReplicaHandler for ReplicaManager {
 
 impl PositionsHandler for ReplicaManager {
     async fn find(&self, request: PositionsRequest) -> Result<Vec<Result<LagInfo, ErrorCode>>, CallError> {
+        let found = self.find_with_log_starts(request).await?;
+        Ok(found.into_iter().map(|found| found.map(|(lag_info, _)| lag_info)).collect())
+    }
+
+    async fn find_with_log_starts(&self, request: PositionsRequest) -> Result<Vec<WithLogStart>, CallError> {
         self.peer_requests.find_positions(request).await
     }
 }

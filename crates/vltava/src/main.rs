@@ -187,6 +187,9 @@ pub struct ClusterArguments {
     /// All output is JSON, one line for each command.
     #[arg(long, requires = "temporary", conflicts_with_all = ["data_dir", "base_port", "schema_registry_port"])]
     control: bool,
+    /// Apply this file, as `vltava apply` does, before the cluster counts as ready.
+    #[arg(long, value_name = "FILE")]
+    apply: Option<PathBuf>,
     /// What to print once the cluster is ready.
     #[arg(short, long, value_enum, default_value_t = ClusterOutput::Text)]
     output: ClusterOutput,

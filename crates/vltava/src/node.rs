@@ -8,6 +8,7 @@
 //! 4. Once the controller has unfenced the broker, the listeners start to serve clients.
 
 mod directories;
+pub mod events;
 mod feature_levels;
 mod idle;
 #[cfg(feature = "binary")]
@@ -55,11 +56,11 @@ use vltava_storage::{LoadProgress, LogDir};
 use vltava_types::{BrokerId, IncarnationId};
 
 use directories::Directories;
-use idle::IdleMeter;
 use kafka_originals::KafkaOriginals;
 use late_broker::LateBroker;
 use late_replicas::LateReplicas;
 pub use logged_errors::ErrorRecorder;
+use metrics::KafkaNames;
 use quorum_contact::QuorumContact;
 use quorum_controller::QuorumController;
 use reporter::Reporter;
@@ -87,7 +88,7 @@ pub struct Node {
     initial_users: JoinHandle<()>,
     /// Tasks that only observe the node.
     monitors: Vec<JoinHandle<()>>,
-    idle_meter: Option<Arc<IdleMeter>>,
+    kafka_names: Option<Arc<KafkaNames>>,
     kafka_originals: KafkaOriginals,
     /// See [`Reporter::observe`].
     _reported_view: Option<Arc<NodeView>>,
@@ -142,6 +143,7 @@ impl Node {
         let config = Arc::new(BrokerConfig { metadata_log_dir, ..config });
         let incarnation_id = IncarnationId::from_random(random::bytes());
         let directories = Directories::open(Arc::clone(&config), progress).await?;
+        events::load(config.metadata_log_dir.clone()).await;
         let mut decisions = controller::Controller::new(controller_config(&config, incarnation_id));
         if config.log_dirs.iter().chain([&config.metadata_log_dir]).any(|path| preflight::ignores_case(path)) {
             decisions = decisions.with_case_insensitive_names();
@@ -174,19 +176,19 @@ impl Node {
             reason = quorum.failed() => anyhow::bail!("the metadata quorum member failed: {reason}"),
             claimed = claim_directories(&config, &quorum, directories) => claimed?,
         };
+        events::persist();
         let all = directories.all().iter().map(Arc::downgrade).collect();
         let feature_levels = task::spawn(feature_levels::follow(Arc::clone(&config), quorum.images(), all));
         let users_stored = (!users.is_empty()).then(|| initial_users::stored(quorum.images()));
         let initial_users = task::spawn(initial_users::store(users, quorum.clone()));
         let Directories { logs, metadata } = directories;
         let (quorum_contact, checks) = QuorumContact::new(quorum.clone(), config.quorum.election_timeout);
-        let has_kafka_metrics = config.values().boolean("vltava.metrics.kafka.names.enable");
         let mut node = Self {
             node_id: config.node_id,
             quorum,
             quorum_contact,
             monitors: vec![task::spawn(checks)],
-            idle_meter: has_kafka_metrics.then(|| Arc::new(IdleMeter::start())),
+            kafka_names: KafkaNames::start(config.values()).map(Arc::new),
             kafka_originals: KafkaOriginals::default(),
             listeners,
             broker: None,
@@ -276,7 +278,7 @@ impl Node {
             quorum_contact: self.quorum_contact.clone(),
             broker,
             security: Arc::clone(&self.listeners.security),
-            idle_meter: self.idle_meter.clone(),
+            kafka_names: self.kafka_names.clone(),
             kafka_originals: self.kafka_originals.clone(),
         }
     }
@@ -361,7 +363,7 @@ impl Listeners {
                 tasks.push(task::spawn(critical("spare connection to a voter", offering)));
             }
         }
-        if security.has_secured_listener() {
+        if security.needs_watching() {
             tasks.push(task::spawn(critical("certificate reload", Arc::clone(&security).watch())));
         }
         Ok(Self { clients: Arc::new(clients), controller_clients, security, tasks })

@@ -12,7 +12,7 @@ use crate::signals::Signals;
 use crate::zookeeper::{Discovery, uses_discovery};
 use crate::{image, schema_registry, settings};
 use tokio::sync::watch;
-use vltava::node::{Node, import};
+use vltava::node::{Node, events, import};
 use vltava_host::{data_threads, task};
 use vltava_metadata::controller::CreateTopic;
 use vltava_storage::LoadProgress;
@@ -26,6 +26,7 @@ pub fn run(arguments: &ServeArguments) -> anyhow::Result<()> {
     }
     let read = settings::read(arguments)?;
     logging::audit::open_file(&read.config)?;
+    events::install(read.config.node_id);
     announce(&read.config);
     // Open logs may use half of the limit; the rest is for connections.
     tracing::info!("the limit on open files and connections is {}", vltava_host::fs::raise_max_open_files());
@@ -38,6 +39,7 @@ pub fn run(arguments: &ServeArguments) -> anyhow::Result<()> {
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().thread_name("broker").enable_all().build()?;
     let outcome = runtime.block_on(serve(read.config, image::topics::requested()));
+    events::on_exit(outcome.is_ok());
     // Do not wait for remaining tasks, such as long-polling fetches.
     runtime.shutdown_background();
     outcome
@@ -47,10 +49,11 @@ async fn serve(mut config: BrokerConfig, topics: Vec<CreateTopic>) -> anyhow::Re
     let mut signals = Signals::new()?;
     let handover_timeout = config.lifecycle.controlled_shutdown_timeout;
     let is_broker = config.roles.broker;
+    let file_to_apply = image::apply::requested(&config);
     let progress = LoadProgress::default();
     let (phase, phases) = watch::channel(Phase::Starting(progress.clone()));
     let registry_listener = schema_registry::bind(&mut config).await?;
-    http::start(config.http.as_ref(), phases, crate::console::from_config(&config)?).await?;
+    http::start(&config, phases, crate::console::from_config(&config)?).await?;
     let start = async {
         import::run_if_requested(&config).await?;
         let discovery = Discovery::start(&mut config).await?;
@@ -67,6 +70,7 @@ async fn serve(mut config: BrokerConfig, topics: Vec<CreateTopic>) -> anyhow::Re
     let discovery = discovery.map(|discovery| task::spawn(discovery.maintain(node.quorum().clone())));
     phase.send_replace(Phase::Up(node.view(), schema_registry::start(&node, registry_listener)));
     let creation = task::spawn(image::topics::create(topics, node.opened(), node.quorum().clone()));
+    let application = task::spawn(image::apply::keep_trying(file_to_apply, node.opened()));
     if !is_broker {
         // Start scripts wait for this phrase. A broker logs it when it opens to clients.
         tracing::info!("the controller is up: Kafka Server started");
@@ -75,13 +79,18 @@ async fn serve(mut config: BrokerConfig, topics: Vec<CreateTopic>) -> anyhow::Re
         biased;
         signal = signals.next() => {
             tracing::info!(signal, "shutting down; a second signal ends the process at once");
+            events::on_stopping(&format!("it has received {signal}"));
             logging::on_shutdown();
             None
         }
-        failure = node.failed() => Some(failure),
+        failure = node.failed() => {
+            events::on_stopping(&format!("{failure:#}"));
+            Some(failure)
+        }
     };
     discovery.iter().for_each(task::JoinHandle::abort);
     creation.abort();
+    application.abort();
     // Drop the HTTP listener's view of the node, whose references would keep the node's components alive.
     phase.send_replace(Phase::Stopping);
     let stalled = stall::detect(handover_timeout, node.shutdown_steps(), vltava_host::fs::dirty_bytes);

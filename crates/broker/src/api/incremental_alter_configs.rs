@@ -2,6 +2,8 @@
 //! (KIP-339).
 
 use vltava_admin_messages::balancer::BALANCER;
+use vltava_admin_messages::clients::CLIENTS;
+use vltava_admin_messages::events::EVENTS;
 use vltava_admin_messages::mirrors::messages::MIRRORS;
 use vltava_admin_messages::redrive_checks::REDRIVE_CHECKS;
 use vltava_admin_messages::reports::REPORTS;
@@ -14,7 +16,7 @@ use vltava_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlter
 use vltava_types::ErrorCode;
 
 use crate::api::configs::config_resources::{ALTER_PERMISSIONS, Alteration, alter, check_distinct};
-use crate::api::extensions::{balancer, mirrors, redrive_checks, reports, tiered_storage};
+use crate::api::extensions::{balancer, clients, events, mirrors, redrive_checks, reports, tiered_storage};
 use crate::api::request::access::{Access, AccessContext};
 use crate::api::request::audit::changes;
 use crate::api::request::refused::{error_fields, refuse};
@@ -26,7 +28,18 @@ pub const ACCESS: Access<IncrementalAlterConfigsRequest> = Access::per_resource(
     &const {
         let ([topic, group, cluster], [manage, status]) = (*ALTER_PERMISSIONS, mirrors::PERMISSIONS);
         let [queue, source, destination] = redrive_checks::PERMISSIONS;
-        [topic, group, cluster, manage, status, queue, source, destination, balancer::READ_PERMISSION]
+        [
+            topic,
+            group,
+            cluster,
+            manage,
+            status,
+            queue,
+            source,
+            destination,
+            balancer::READ_PERMISSION,
+            clients::TOPIC_PERMISSION,
+        ]
     },
 )
 .audited(changes::incremental_alter_configs);
@@ -47,12 +60,20 @@ pub async fn handle(
         let unknown_tagged_fields = Box::pin(reports::handle(context, &request.unknown_tagged_fields)).await;
         return make!(IncrementalAlterConfigsResponse { unknown_tagged_fields });
     }
+    if request.resources.is_empty() && EVENTS.is_addressed(&request.unknown_tagged_fields) {
+        let unknown_tagged_fields = Box::pin(events::handle(context, &request.unknown_tagged_fields)).await;
+        return make!(IncrementalAlterConfigsResponse { unknown_tagged_fields });
+    }
     if request.resources.is_empty() && REDRIVE_CHECKS.is_addressed(&request.unknown_tagged_fields) {
         let unknown_tagged_fields = Box::pin(redrive_checks::handle(context, &request.unknown_tagged_fields)).await;
         return make!(IncrementalAlterConfigsResponse { unknown_tagged_fields });
     }
     if request.resources.is_empty() && BALANCER.is_addressed(&request.unknown_tagged_fields) {
         let unknown_tagged_fields = Box::pin(balancer::handle(context, &request.unknown_tagged_fields)).await;
+        return make!(IncrementalAlterConfigsResponse { unknown_tagged_fields });
+    }
+    if request.resources.is_empty() && CLIENTS.is_addressed(&request.unknown_tagged_fields) {
+        let unknown_tagged_fields = Box::pin(clients::handle(context, &request.unknown_tagged_fields)).await;
         return make!(IncrementalAlterConfigsResponse { unknown_tagged_fields });
     }
     let alterations = request.resources.iter().map(|resource| Alteration {

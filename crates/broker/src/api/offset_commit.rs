@@ -10,6 +10,7 @@ use vltava_types::{ErrorCode, PartitionIndex, TopicId};
 
 use super::join_group::caller;
 use super::request::access::{Access, AccessContext};
+use super::request::offset_resets;
 use super::request::routing::merge_topics;
 
 pub const ACCESS: Access<OffsetCommitRequest> = Access::checked(
@@ -20,6 +21,7 @@ pub const ACCESS: Access<OffsetCommitRequest> = Access::checked(
 
 pub async fn handle(context: &AccessContext<'_>, request: OffsetCommitRequest) -> OffsetCommitResponse {
     let commit = |request| context.broker.groups.offset_commit(caller(context), request);
+    let commit = |request| offset_resets::observe(context, request, commit);
     commit_existing(context, request, context.version >= 10, commit).await
 }
 

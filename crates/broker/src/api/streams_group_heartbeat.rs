@@ -11,7 +11,7 @@ use super::create_topics::authorize_creation;
 use super::heartbeat::unless_replaced;
 use super::join_group::caller;
 use crate::api::request::access::{Access, AccessContext};
-use crate::api::request::audit::Change;
+use crate::api::request::audit::changes;
 use crate::groups::settings::check_streams_protocol;
 use crate::topic_creation::{self, is_internal, is_valid_name};
 
@@ -81,8 +81,7 @@ fn create(context: &AccessContext<'_>, topics: &[InternalTopic]) -> Result<(), S
     let admit = |topic: &InternalTopic| {
         let is_admitted = context.meter.admit_automatic_creation(usize::try_from(topic.partitions).unwrap_or(0));
         if is_admitted {
-            let description = format!("begin to create topic {} for a streams group", topic.name);
-            context.record_change(&Change { description, error_code: 0 });
+            context.record_changes(&[changes::create_streams_topic(&topic.name)]);
         }
         is_admitted
     };

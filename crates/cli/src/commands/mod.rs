@@ -1,14 +1,18 @@
 //! Vltava's own commands, such as `vltava topics list`. They print tables, JSON or YAML.
 
 mod acls;
+mod apply;
 mod balancer;
 mod brokers;
 mod can_stop;
+mod clients;
 mod common;
 mod configs;
 mod consume;
 mod doctor;
 mod drain;
+mod events;
+mod export;
 mod features;
 mod groups;
 mod mirror;
@@ -79,6 +83,10 @@ pub enum Command {
     /// List, set and unset quotas of users and client ids.
     #[command(subcommand)]
     Quotas(quotas::Command),
+    /// Make topics, configs, users, ACLs, quotas and schemas match a YAML file.
+    Apply(apply::Arguments),
+    /// Print the cluster's topics, configs, users, ACLs, quotas and schemas as a file for `apply`.
+    Export(export::Arguments),
     /// Copy topics from Kafka or another Vltava with their offsets, and switch over.
     #[command(subcommand)]
     Mirror(mirror::Command),
@@ -103,6 +111,10 @@ pub enum Command {
     Balancer(balancer::Command),
     /// Examine the cluster, and list what is wrong or at risk with the commands that fix it.
     Doctor(doctor::Arguments),
+    /// Show what has happened and why: elections, rebalances, changes and denials, from all nodes.
+    Events(events::Arguments),
+    /// Show who uses the cluster or a topic, the noisiest client first.
+    Clients(clients::Arguments),
     /// Show the log directories of brokers and the replicas in them.
     LogDirs(partitions::LogDirsArguments),
     /// Show the active producers of partitions.
@@ -132,6 +144,11 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> u8 {
         Command::Users(command) => users::run(command, console).await,
         Command::Acls(command) => acls::run(command, console).await,
         Command::Quotas(command) => quotas::run(command, console).await,
+        Command::Apply(arguments) => match Box::pin(apply::run(&arguments, console)).await {
+            Ok(code) => return code,
+            Err(error) => Err(error),
+        },
+        Command::Export(arguments) => Box::pin(export::run(arguments, console)).await,
         Command::Mirror(command) => mirror::run(command, console).await,
         Command::Restore(arguments) => restore::run(arguments, console).await,
         Command::Store(command) => store::run(command, console).await,
@@ -148,6 +165,8 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> u8 {
             Ok(code) => return code,
             Err(error) => Err(error),
         },
+        Command::Events(arguments) => events::run(arguments, console).await,
+        Command::Clients(arguments) => clients::run(arguments, console).await,
         Command::LogDirs(arguments) => partitions::log_dirs(arguments, console).await,
         Command::Producers(arguments) => partitions::producers(arguments, console).await,
         Command::Offsets(arguments) => partitions::offsets(arguments, console).await,

@@ -2,8 +2,10 @@
 
 mod balancer;
 mod brokers;
+mod clients;
 mod configs;
 mod connect;
+mod events;
 mod findings;
 mod groups;
 mod jobs;
@@ -59,6 +61,7 @@ pub fn routes() -> Router<Arc<Shared>> {
             .route("/api/logout", post(login::log_out))
             .route("/api/cluster", get(overview::cluster))
             .route("/api/findings", get(findings::list))
+            .route("/api/events", get(events::list))
             .route("/api/throughput", get(overview::throughput))
             .route("/api/broker/configs", get(configs::of_broker).post(configs::change_broker))
             .route("/api/broker/directories", get(brokers::log_directories))
@@ -88,6 +91,7 @@ pub fn routes() -> Router<Arc<Shared>> {
             .route("/api/compatibility", post(schemas::changes::set_compatibility))
             .route("/api/groups", get(groups::list))
             .route("/api/group", get(groups::describe))
+            .route("/api/group/history", get(groups::history))
             .route("/api/group/retention", get(groups::retention))
             .route("/api/group/preview", post(reset::preview))
             .route("/api/group/reset", post(reset::apply))
@@ -114,6 +118,7 @@ pub fn routes() -> Router<Arc<Shared>> {
             .route("/api/cluster/offers", get(offers::of_cluster))
             .route("/api/topic/offers", get(offers::of_topic))
             .route("/api/group/offers", get(offers::of_group))
+            .route("/api/clients", get(clients::list))
             .route("/api/transactions", get(transactions::list))
             .route("/api/transactions/abort", post(transactions::abort))
             .route("/api/users", get(security::users).post(security::change_user))

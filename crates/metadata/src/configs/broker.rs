@@ -617,6 +617,10 @@ const GENERAL: &[ConfigDef] = &[
     boolean("vltava.metrics.kafka.names.enable", "true", Low)
         .honoured()
         .doc("Whether /metrics also has the kafka_* names that Kafka's dashboards and alerts use."),
+    list("vltava.metrics.kafka.names.extra", "", Low)
+        .list_of(&["bitnami", "confluent", "grafana"])
+        .honoured()
+        .doc("Further spellings of the kafka_* names, for the dashboards of bitnami, confluent or grafana."),
     long("vltava.request.max.memory.bytes", "268435456", Medium)
         .at_least(16_777_216)
         .honoured()

@@ -8,7 +8,7 @@ use vltava_peer::Plane;
 use vltava_peer::client::{FIRST_CALL_TIMEOUT, NodeAddress, NodeChannel};
 use vltava_peer::failures::Transfer;
 use vltava_peer::positions::{self, LagInfo, MAX_POSITIONS, Position, PositionsHandler as _, PositionsRequest};
-use vltava_types::BrokerId;
+use vltava_types::{BrokerId, Offset};
 
 use super::ReplicaManager;
 
@@ -19,6 +19,16 @@ impl ReplicaManager {
     /// The results by index in `wanted`. Omits the partitions whose leader is absent, changing or silent. Sends one
     /// request at a time.
     pub async fn ask_leaders(&self, image: &ClusterImage, wanted: &[Position]) -> BTreeMap<usize, LagInfo> {
+        let found = self.ask_leaders_with_log_starts(image, wanted).await;
+        found.into_iter().map(|(index, (lag_info, _))| (index, lag_info)).collect()
+    }
+
+    /// As [`ReplicaManager::ask_leaders`], with the log start offsets that the leaders report.
+    pub async fn ask_leaders_with_log_starts(
+        &self,
+        image: &ClusterImage,
+        wanted: &[Position],
+    ) -> BTreeMap<usize, (LagInfo, Option<Offset>)> {
         let mut by_leader: BTreeMap<BrokerId, Vec<usize>> = BTreeMap::new();
         for (index, Position { partition, .. }) in wanted.iter().enumerate() {
             if let Some(leader) = image.partition(partition.topic_id, partition.partition).and_then(|it| it.leader) {
@@ -31,11 +41,11 @@ impl ReplicaManager {
                 let positions = asked.iter().map(|index| wanted[*index]).collect();
                 let request = PositionsRequest { cluster_id: image.cluster_id.clone(), leader, positions };
                 let found = if leader == self.broker.id() {
-                    self.find(request).await
+                    self.find_with_log_starts(request).await
                 } else {
                     let Some(other) = image.broker(leader) else { continue };
                     let channel = NodeChannel::new(&NodeAddress::new(leader, &other.peer), Plane::Data);
-                    positions::find(channel, request, REQUEST_TIMEOUT).await
+                    positions::find_with_log_starts(channel, request, REQUEST_TIMEOUT).await
                 };
                 let found =
                     found.inspect_err(|error| self.transfer_failures().record(Transfer::Positions, leader, error));

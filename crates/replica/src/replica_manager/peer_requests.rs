@@ -10,7 +10,7 @@ use vltava_config::ReplicaSelector;
 use vltava_host::task;
 use vltava_peer::CallError;
 use vltava_peer::disks::DiskComparison;
-use vltava_peer::positions::{LagInfo, Position, PositionsRequest};
+use vltava_peer::positions::{Position, PositionsRequest, WithLogStart};
 use vltava_peer::replica::{FollowerFrames, Hello, LeaderFrame};
 use vltava_types::{BrokerId, ErrorCode};
 
@@ -100,10 +100,7 @@ impl PeerRequests {
     }
 
     /// Looks up consumer positions in the logs, for a group coordinator's lag metrics.
-    pub async fn find_positions(
-        &self,
-        request: PositionsRequest,
-    ) -> Result<Vec<Result<LagInfo, ErrorCode>>, CallError> {
+    pub async fn find_positions(&self, request: PositionsRequest) -> Result<Vec<WithLogStart>, CallError> {
         if !self.is_recipient(request.leader, &request.cluster_id) {
             return Err(CallError::Refused("the request is addressed to another broker".to_owned()));
         }
@@ -111,7 +108,7 @@ impl PeerRequests {
             request.positions.into_iter().map(|position| (position, self.partitions.get(position.partition))).collect();
         let look_up = |(position, partition): (Position, Option<Arc<Partition>>)| {
             let partition = partition.ok_or(ErrorCode::UnknownTopicOrPartition)?;
-            partition.lag_info(position.offset, position.with_timestamp)
+            Ok((partition.lag_info(position.offset, position.with_timestamp)?, Some(partition.log_start_offset())))
         };
         Ok(task::blocking(move || lookups.into_iter().map(look_up).collect()).await)
     }

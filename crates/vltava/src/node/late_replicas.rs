@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 use vltava_broker::replica_manager::ReplicaManager;
 use vltava_peer::CallError;
 use vltava_peer::disks::{DiskComparison, DisksHandler};
-use vltava_peer::positions::{LagInfo, PositionsHandler, PositionsRequest};
+use vltava_peer::positions::{LagInfo, PositionsHandler, PositionsRequest, WithLogStart};
 use vltava_peer::promises::{PromiseHandler, PromiseRequest, PromiseResponse};
 use vltava_peer::replica::{FollowerFrames, Hello, LeaderFrame, ReplicaHandler};
 use vltava_types::ErrorCode;
@@ -49,6 +49,13 @@ impl PositionsHandler for LateReplicas {
     async fn find(&self, question: PositionsRequest) -> Result<Vec<Result<LagInfo, ErrorCode>>, CallError> {
         match self.replicas.get() {
             Some(replicas) => replicas.find(question).await,
+            None => Err(CallError::Refused("the logs are being opened".to_owned())),
+        }
+    }
+
+    async fn find_with_log_starts(&self, question: PositionsRequest) -> Result<Vec<WithLogStart>, CallError> {
+        match self.replicas.get() {
+            Some(replicas) => replicas.find_with_log_starts(question).await,
             None => Err(CallError::Refused("the logs are being opened".to_owned())),
         }
     }

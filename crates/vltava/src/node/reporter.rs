@@ -10,6 +10,7 @@ use vltava_admin::rpc::{Failure, to_json};
 use vltava_broker::replica_manager::ReplicaManager;
 use vltava_host::clock;
 use vltava_host::schedule::JobStatus;
+use vltava_metadata::controller::ElectionWait;
 use vltava_metadata::{ClusterImage, ConfigResource};
 use vltava_peer::reports::ReportsHandler;
 use vltava_security::tls::StoreKind;
@@ -48,8 +49,18 @@ impl Reporter {
                 "Start the stopped voters, or check the network between this node and their controller listeners.";
             problems.push(Problem::warning("has no contact with a majority of the voters", fix));
         }
+        problems.extend(view.security.problems());
+        problems.extend(view.broker.iter().flat_map(|running| running.broker.counters().client_problems()));
         problems.extend(errors(view, &image));
         let waits = view.quorum.election_waits();
+        let outages = replicas.map(|replicas| outages(&image, view.node_id, replicas)).unwrap_or_default();
+        if waits.len() >= ElectionWait::MAX_LISTED || outages.iter().any(|it| it.partitions.len() >= MAX_PARTITIONS) {
+            problems.push(Problem::warning(
+                "cannot explain all partitions without a leader, because they are too many",
+                "The causes of the others may be incomplete. Run the doctor again when some have a leader, and before \
+                 an unclean election.",
+            ));
+        }
         Report {
             node_id: view.node_id.value(),
             incarnation_id: self.incarnation_id.to_string(),
@@ -59,7 +70,7 @@ impl Reporter {
             problems,
             certificates: certificates(view),
             ignored_configs: ignored_configs(view, &image),
-            outages: replicas.map(|replicas| outages(&image, view.node_id, replicas)).unwrap_or_default(),
+            outages,
             log_ends: replicas.map(|replicas| log_ends(&image, view.node_id, replicas)).unwrap_or_default(),
             elections: waits.iter().filter_map(|wait| Some((named(&image, wait.partition)?, wait.into()))).collect(),
         }
@@ -70,6 +81,10 @@ impl ReportsHandler for Reporter {
     fn report(&self) -> Bytes {
         let report = self.view.get().and_then(Weak::upgrade).map(|view| self.describe(&view));
         to_json(&report.ok_or_else(|| Failure::retriable("the node is starting or stopping")))
+    }
+
+    fn events(&self, request: &[u8]) -> Option<Bytes> {
+        super::events::read(request)
     }
 }
 
@@ -86,6 +101,9 @@ impl NodeView {
         let image = self.quorum.images().borrow().clone();
         let mut problems = self.broker.as_ref().map(|it| broker_problems(&it.broker.replicas)).unwrap_or_default();
         problems.extend(overdue_jobs(self).chain(self.kafka_originals.problem()));
+        if !self.security.problems().is_empty() {
+            problems.push(Problem::warning("has trouble with certificates or logins", "`vltava doctor` names it."));
+        }
         if !errors(self, &image).is_empty() {
             problems.push(Problem::warning("has logged errors", "`vltava doctor` lists them."));
         }
