@@ -226,7 +226,7 @@ INCIDENTS = [
     Incident("bank", deleted_topic, "The topic customers is gone."),
     Incident("bank", wrong_password, "The application auditor cannot write anything since its last deployment."),
     Incident("bank", missing_acl, "Nothing arrives in the topic prices."),
-    Incident("laptop", wrong_advertised_port, "The broker is up and its port is open, but my first producer times out."),
+    Incident("laptop", wrong_advertised_port, "The port is open, but my first producer times out."),
 ]
 
 
@@ -235,7 +235,8 @@ def staged(directory: Path) -> Iterator[dict[str, Site]]:
     """The sites by name, with all incidents under way."""
     laptop = Cluster(directory / "laptop", 1)
     laptop.broker(1).settings["advertised.listeners"] = f"PLAINTEXT://127.0.0.1:{free_ports(1)[0]}"
-    bank = SecureCluster(directory / "bank", 1, "SASL_PLAINTEXT", authorizer=True, log_retention_check_interval_ms="2000")
+    bank = SecureCluster(directory / "bank", 1, "SASL_PLAINTEXT", authorizer=True,
+                         log_retention_check_interval_ms="2000")
     clusters = {"shop": Cluster(directory / "shop", **REPLICATED), "bank": bank, "laptop": laptop}
     with ExitStack() as cleanup:
         sites = {name: Site(cleanup.enter_context(running(cluster)), cleanup) for name, cluster in clusters.items()}

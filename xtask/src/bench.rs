@@ -20,6 +20,9 @@ const fn benchmark(name: &'static str, measures: &'static str, prepare: fn() -> 
 }
 
 const BENCHMARKS: &[Benchmark] = &[
+    benchmark("accounting", "The CPU time that the accounting of clients and events takes", || {
+        script(install::confluent()?, "accounting_cost.py")
+    }),
     benchmark("acls", "What 10,000 ACLs cost a broker", || script("python3".into(), "acl_cost.py")),
     benchmark("balancer", "How twelve brokers even out skewed partitions under load", || with_tools("balancer")),
     benchmark("beside-kafka", "Start, memory and size beside Apache Kafka's", beside_kafka),
