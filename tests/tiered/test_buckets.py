@@ -1,5 +1,6 @@
 """Buckets with requirements, and those of other clouds. Every case has a mock on loopback and a static key."""
 
+import json
 import ssl
 from contextlib import ExitStack
 from functools import partial
@@ -9,7 +10,7 @@ from confluent_kafka import TopicPartition
 from tiering import Topic, findings, offsets_of
 
 from harness.certificates import Authority
-from harness.mock_buckets import PREFIX, MockAzure, MockGcs, MockProxy, MockS3, store_settings
+from harness.mock_buckets import PREFIX, MockAzure, MockGcs, MockProxy, MockS3, Response, store_settings
 from harness.processes import free_ports, wait_for
 
 SSE, TOKEN, KMS_KEY = "x-amz-server-side-encryption", "test-session-token", "alias/history"
@@ -75,6 +76,67 @@ def test_a_bucket_is_written_read_and_emptied_around_a_locked_object(serve, star
     topic.assert_readable(300)
     bucket.is_locked = lambda _: False
     topic.wait_no_orphans(bucket)
+
+
+class VersionedS3(MockS3):
+    """Records how many delete markers each listing of the claims has to skip."""
+
+    def __init__(self):
+        super().__init__()
+        self.markers, self.skipped = [], []
+
+    def delete(self, key):
+        response = super().delete(key)
+        if response.status == 204 and "/claims/" in key:
+            self.markers.append(key)
+        return response
+
+    def execute(self, request):
+        prefix, start = request.query.get("prefix", ""), request.query.get("start-after", "")
+        if not prefix.endswith("/claims/"):
+            return super().execute(request)
+        self.skipped.append(sum(key > start for key in self.markers.copy()))
+        keys = sorted(key for key in self.content.copy() if key.startswith(prefix) and key > start)
+        return Response(200, self.listing(keys, []).encode())
+
+    def claims(self):
+        return [key for key in self.objects() if "/claims/0" in key]
+
+
+@pytest.mark.long
+def test_listings_avoid_the_delete_markers_of_claims_and_still_find_a_second_writer(serve, start):
+    bucket = serve(VersionedS3())
+    cluster = start(bucket, **{"remote.log.manager.task.interval.ms": "50"})
+    Topic(cluster)
+    wait_for("many renewals", lambda: len(bucket.markers) > 60, 120)
+    assert max(bucket.skipped) < 30
+
+    bucket.is_locked = lambda _: True
+    wait_for("more claims than a listing begins with", lambda: len(bucket.claims()) > 30, 120)
+    bucket.is_locked = lambda _: False
+    wait_for("their deletion", lambda: len(bucket.claims()) <= 4)
+
+    directory = bucket.claims()[0].rpartition("/")[0]
+    bucket.content[f"{PREFIX}{directory}/{1 << 32:020}-{1:016x}"] = b""
+    assert_logged(cluster, "another cluster from the same disks", bucket.secrets)
+
+
+def test_googles_variable_names_the_key_file(serve, start, tmp_path, monkeypatch):
+    """A service account signs its own token. If the variable were ignored, gcloud's file would be used and refused, so
+    the broker has no reason to look for a metadata server."""
+    bucket = serve(MockGcs())
+    escaped = bucket.settings.pop("vltava.remote.storage.gcs.service.account.key")
+    key = json.loads(escaped.replace("\\\\", "\\")) | {"type": "service_account"}
+    key["token_uri"] = f"http://127.0.0.1:{bucket.port}/token"
+    (tmp_path / "key.json").write_text(json.dumps(key))
+    gcloud = tmp_path / ".config/gcloud/application_default_credentials.json"
+    gcloud.parent.mkdir(parents=True)
+    gcloud.write_text(json.dumps(key | {"client_email": "other@project.test"}))
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv("GOOGLE_APPLICATION_CREDENTIALS", str(tmp_path / "key.json"))
+    for name in ("GCE_METADATA_HOST", "GCE_METADATA_IP"):
+        monkeypatch.setenv(name, f"127.0.0.1:{bucket.port}")
+    offloaded(start(bucket, **store_settings({"instance.credentials.enable": "true"}))).assert_readable()
 
 
 @pytest.mark.long

@@ -58,6 +58,11 @@ pub fn parse_claim(name: &str) -> Option<Claim> {
     (claim_name(claim) == name).then_some(claim)
 }
 
+/// Sorts after the names of all earlier claims, and before those of the other claims, the marks and the holds.
+pub(crate) fn before_claim(sequence: u64) -> String {
+    format!("{sequence:020}")
+}
+
 /// Vetoes the deletions in `store_id`. `target` stands for the cluster that lists segments there.
 #[must_use]
 pub fn hold(store_id: StoreId, target: StoreId) -> String {

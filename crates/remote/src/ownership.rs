@@ -106,8 +106,19 @@ async fn record(node: &Node, store_id: StoreId, claim: Claim, holder: Holder) ->
     node.change(RemoteChange::ClaimStore { store_id, claim, holder, moves_segments: false }).await.is_ok()
 }
 
-/// A directory's claims, and the names of all objects beside them.
-async fn list_claims(store: &dyn Store, store_id: StoreId) -> Result<(Vec<Claim>, Vec<String>), StoreError> {
-    let names = store.list(&layout::claims_directory(store_id)).await?.objects;
+/// A directory's claims from the sequence number `floor` on, and the names of all objects beside them.
+///
+/// In a versioned bucket every superseded claim leaves a delete marker, and a full listing has to skip them all.
+async fn list_claims(
+    store: &dyn Store,
+    store_id: StoreId,
+    floor: u64,
+) -> Result<(Vec<Claim>, Vec<String>), StoreError> {
+    let directory = layout::claims_directory(store_id);
+    let mut names = store.list_after(&directory, &layout::before_claim(floor)).await?;
+    // Only a full listing shows that the directory is gone.
+    if names.is_empty() {
+        names = store.list(&directory).await?.objects;
+    }
     Ok((names.iter().filter_map(|name| layout::parse_claim(name)).collect(), names))
 }

@@ -37,6 +37,12 @@ pub trait Store: Send + Sync {
     /// Some servers still list a directory after its last object was deleted.
     fn list<'a>(&'a self, directory: &'a str) -> Response<'a, Listing>;
 
+    /// The objects of a directory whose names sort after `start`, and possibly others of it.
+    fn list_after<'a>(&'a self, directory: &'a str, _start: &'a str) -> Response<'a, Vec<String>> {
+        let listing = self.list(directory);
+        Box::pin(async move { Ok(listing.await?.objects) })
+    }
+
     /// A missing object is not an error. [`StoreError::Refused`] means that all other objects are deleted.
     fn delete(&self, keys: Vec<String>) -> Response<'_, ()>;
 }

@@ -33,6 +33,8 @@ pub struct Checker<'a> {
     /// The newest claim, and when this broker first saw it.
     newest: (Claim, Instant),
     lost: Option<Claim>,
+    /// The lowest sequence number of the last listing. A claim stays listed until it is deleted.
+    oldest: u64,
 }
 
 /// The directory of the claims, and the image after it was listed.
@@ -45,7 +47,16 @@ struct Listing {
 impl<'a> Checker<'a> {
     pub fn new(node: &'a Node, store: &'a dyn Store, marks: Marks) -> Self {
         let (directory, claim) = (Directory::new(node), node.image().remote.claim);
-        Self { node, store, directory, marks, inherited: claim, newest: (claim, Instant::now()), lost: None }
+        Self {
+            node,
+            store,
+            directory,
+            marks,
+            inherited: claim,
+            newest: (claim, Instant::now()),
+            lost: None,
+            oldest: u64::MAX,
+        }
     }
 
     pub async fn check(&mut self, image: &ClusterImage) -> Result<Role, StoreError> {
@@ -96,7 +107,9 @@ impl<'a> Checker<'a> {
 
     async fn list(&mut self, store_id: StoreId) -> Result<Listing, StoreError> {
         let earlier = self.node.image().remote.claim;
-        let ((stored, mut names), image) = (list_claims(self.store, store_id).await?, self.node.image());
+        let floor = claims::floor(earlier).min(self.oldest);
+        let ((stored, mut names), image) = (list_claims(self.store, store_id, floor).await?, self.node.image());
+        self.oldest = stored.iter().map(|claim| claim.sequence).min().unwrap_or(u64::MAX);
         self.marks.seed(self.store, store_id, claims::has_conflict(image.remote.claim, &stored), &mut names).await;
         let view = View {
             inherited: self.inherited,

@@ -18,6 +18,9 @@ pub const TAKEOVER_INTERVALS: u128 = 2;
 /// notice the last claim one interval late, and its requests take time.
 const STARTING_TAKEOVER_INTERVALS: u128 = 3 * TAKEOVER_INTERVALS;
 
+/// A decision needs one earlier claim. The others are listed so that a new process deletes those that were left.
+const LISTED_EARLIER_CLAIMS: u64 = 16;
+
 /// What a broker knows after it has listed the claims.
 #[derive(Clone, Debug, Default)]
 pub struct View {
@@ -92,6 +95,11 @@ impl View {
 
 pub fn has_conflict(own: Claim, stored: &[Claim]) -> bool {
     stored.iter().any(|other| *other != own && own.sequence <= other.sequence) && !mutation::is_off("remote-claim")
+}
+
+/// The lowest sequence number that a cluster with this claim lists. Earlier claims change no [`Step`].
+pub const fn floor(own: Claim) -> u64 {
+    own.sequence.saturating_sub(LISTED_EARLIER_CLAIMS)
 }
 
 pub const fn adoptions(claim: Claim) -> u64 {

@@ -47,7 +47,8 @@ impl RemoteStorage {
     pub async fn adopt(&self, discards_uploads: bool) -> Result<String, Failure> {
         let (node, (store, store_id)) = (&*self.node, self.directory()?);
         store.get(&layout::marker(store_id), None).await?;
-        let ((stored, names), image) = (list_claims(store, store_id).await?, node.image());
+        let floor = claims::floor(node.image().remote.claim);
+        let ((stored, names), image) = (list_claims(store, store_id, floor).await?, node.image());
         let name = layout::cluster_directory(store_id);
         if !claims::has_conflict(image.remote.claim, &stored) {
             marks::forget(store, store_id, &names).await?;

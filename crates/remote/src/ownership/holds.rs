@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use vltava_metadata::controller::remote::RemoteChange;
 use vltava_metadata::remote::StoreId;
 
+use super::list_claims;
 use crate::node::Node;
 use crate::store::{Store, StoreError};
 use crate::{backup, layout};
@@ -32,7 +33,7 @@ impl Holds {
         wanted.sort_by_key(|(_, is_needed)| !is_needed);
         for (hold @ (directory, name), is_needed) in wanted {
             // It looks first, because a directory may be gone, and a clone may only be allowed to read there.
-            let names = store.list(&layout::claims_directory(directory)).await?.objects;
+            let (_, names) = list_claims(store, directory, u64::MAX).await?;
             match (names.iter().any(|other| layout::parse_hold(other) == Some(name)), is_needed) {
                 (false, true) if !names.is_empty() => store.put(&layout::hold(directory, name), vec![]).await?,
                 (true, false) => store.delete(vec![layout::hold(directory, name)]).await?,

@@ -34,6 +34,10 @@ impl Store for Metered {
         count(&self.counters.list, self.store.list(directory), |_| 0)
     }
 
+    fn list_after<'a>(&'a self, directory: &'a str, start: &'a str) -> Response<'a, Vec<String>> {
+        count(&self.counters.list, self.store.list_after(directory, start), |_| 0)
+    }
+
     fn delete(&self, keys: Vec<String>) -> Response<'_, ()> {
         if keys.is_empty() {
             return Box::pin(std::future::ready(Ok(())));

@@ -63,6 +63,23 @@ fn an_adoption_wins_against_a_later_renewal() {
     assert_eq!([renewed, adopted, successor(adopted)].map(adoptions), [0, 1, 1]);
 }
 
+#[test]
+fn the_claims_below_the_floor_change_no_decision() {
+    let own = claim(100, 1);
+    let candidates =
+        [claim(3, 1), claim(floor(own) - 1, 1), claim(98, 1), claim(99, 1), own, claim(100, 2), claim(101, 2)];
+    for (subset, inherited) in (0..1_u32 << candidates.len()).flat_map(|subset| [1, 99, 100].map(|it| (subset, it))) {
+        let decide = |floor: u64| {
+            let chosen =
+                (0_u32..).zip(candidates).filter(|(bit, it)| (subset >> *bit) & 1 == 1 && floor <= it.sequence);
+            let (stored, inherited) = (chosen.map(|(_, it)| it).collect(), claim(inherited, 1));
+            let view = View { inherited, earlier: own, own, stored, is_holder: true, age: 1, ..View::default() };
+            (view.step(), view.step() != Step::Refuse && view.is_confirmed())
+        };
+        assert_eq!(decide(floor(own)), decide(0), "{subset:b}");
+    }
+}
+
 /// Three clusters from the same disks, and their store.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Model {

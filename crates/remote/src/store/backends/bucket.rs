@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{StreamExt, stream};
+use futures::{StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
 use object_store::{GetOptions, ObjectStore, PutOptions, PutPayload};
 
@@ -57,6 +57,13 @@ impl Bucket {
         response: impl Future<Output = object_store::Result<T>> + Send + 'a,
     ) -> Response<'a, T> {
         Box::pin(async move { response.await.map_err(|error| self.explain(request, &error)) })
+    }
+
+    fn limit<'a, T: 'a>(&'a self, listing: Response<'a, T>) -> Response<'a, T> {
+        Box::pin(async move {
+            let listed = tokio::time::timeout(LIST_TIMEOUT, listing).await;
+            listed.map_err(|_| StoreError::Failed(format!("a request to {} timed out", self.server)))?
+        })
     }
 
     fn explain(&self, request: Request<'_>, error: &object_store::Error) -> StoreError {
@@ -158,10 +165,21 @@ impl Store for Bucket {
                 directories: found.common_prefixes.iter().filter_map(name).collect(),
             })
         });
-        Box::pin(async move {
-            let listed = tokio::time::timeout(LIST_TIMEOUT, listing).await;
-            listed.map_err(|_| StoreError::Failed(format!("a request to {} timed out", self.server)))?
-        })
+        self.limit(listing)
+    }
+
+    /// Only S3 has delete markers, which a listing has to skip.
+    fn list_after<'a>(&'a self, directory: &'a str, start: &'a str) -> Response<'a, Vec<String>> {
+        if !self.is_s3 {
+            return Box::pin(async move { Ok(self.list(directory).await?.objects) });
+        }
+        self.limit(self.call(Request::List, async move {
+            let (start, directory) = (self.path(&format!("{directory}/{start}")), self.path(directory));
+            let found: Vec<_> = self.client.list_with_offset(Some(&directory), &start).try_collect().await?;
+            let is_child = |path: &&Path| path.prefix_match(&directory).is_some_and(|rest| rest.count() == 1);
+            let children = found.iter().map(|object| &object.location).filter(is_child);
+            Ok(children.filter_map(Path::filename).map(str::to_owned).collect())
+        }))
     }
 
     fn delete(&self, keys: Vec<String>) -> Response<'_, ()> {
