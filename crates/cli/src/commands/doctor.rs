@@ -6,7 +6,7 @@ use std::time::Duration;
 use anstyle::{AnsiColor, Style};
 use clap::Args;
 use serde_json::json;
-use vltava_admin::health::{self, Finding, Severity, Verdict};
+use vltava_admin::health::{self, Item, Severity, Verdict};
 use vltava_admin::remedies::Remedy;
 
 use super::Common;
@@ -20,6 +20,9 @@ pub struct Arguments {
     /// Report transactions that have been open for longer than this.
     #[arg(long, default_value_t = health::MAX_TRANSACTION_AGE_SECONDS, value_name = "SECONDS")]
     max_transaction_age: u32,
+    /// Also go through the checklist for production: replication, racks, security, open files, backups and commit times.
+    #[arg(long)]
+    production: bool,
     #[command(flatten)]
     common: Common,
 }
@@ -35,17 +38,23 @@ pub async fn run(arguments: &Arguments, console: &mut Console<'_>) -> anyhow::Re
         max_transaction_age: Duration::from_secs(arguments.max_transaction_age.into()),
     };
     let mut reached = common.reach(&target, console).await;
-    let verdict = Verdict::of(&health::collect(reached.as_mut().map_err(|error| error.to_string()), &examined).await);
+    let facts = health::collect(reached.as_mut().map_err(|error| error.to_string()), &examined).await;
+    let verdict = Verdict::of(&facts);
+    let mut items = Vec::from_iter(verdict.findings.iter().map(Item::from));
+    if arguments.production {
+        items.extend(health::checklist(&facts));
+    }
+    let worst = items.iter().filter_map(|item| item.severity).min().filter(|worst| *worst != Severity::Note);
     let mut connection = vec!["--bootstrap-server".to_owned(), target.bootstrap];
     connection.extend(common.config_file().into_iter().flat_map(|file| ["--command-config".to_owned(), file]));
     let text = match common.output {
-        Format::Table => text(&verdict, &connection, console.colours),
-        format => report(&verdict.findings, &connection).show(format, false),
+        Format::Table => text(&items, &connection, console.colours) + closing(worst, &verdict),
+        format => report(&items, &verdict, &connection).show(format, false),
     };
     // The exit code holds even if the reader has closed the pipe.
     match console.text(text) {
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => Err(error.into()),
-        _ => Ok(verdict.severity().map_or(0, exit_code)),
+        _ => Ok(worst.map_or(0, exit_code)),
     }
 }
 
@@ -59,52 +68,64 @@ const fn exit_code(worst: Severity) -> u8 {
     }
 }
 
-fn report(findings: &[Finding], connection: &[String]) -> Report {
+fn label(item: &Item) -> &'static str {
+    item.severity.map_or("ok", Severity::name)
+}
+
+/// `items` begins with the verdict's findings.
+fn report(items: &[Item], verdict: &Verdict, connection: &[String]) -> Report {
     let mut report = Report::new(&["severity", "check", "problem", "fix", "command", "remedy"]);
-    for finding in findings {
+    for (index, item) in items.iter().enumerate() {
         report.push(vec![
-            json!(finding.severity.name()),
-            json!(finding.check.name()),
-            json!(finding.problem),
-            json!(finding.fix),
-            json!(finding.command_line(connection)),
-            json!(finding.remedy.as_ref().map(Remedy::name)),
+            json!(label(item)),
+            json!(item.check),
+            json!(item.text),
+            json!(item.fix),
+            json!(item.command_line(connection)),
+            json!(verdict.findings.get(index).and_then(|finding| finding.remedy.as_ref()).map(Remedy::name)),
         ]);
     }
     report
 }
 
-fn text(verdict: &Verdict, connection: &[String], colours: bool) -> String {
+fn text(items: &[Item], connection: &[String], colours: bool) -> String {
     // Names come from the cluster's clients, and must not move the cursor of a terminal.
     let plain = |text: &str| text.replace(char::is_control, "\u{fffd}");
     // One outage prevents many checks. They share an entry.
-    let mut entries: Vec<(&Finding, String)> = vec![];
-    for finding in &verdict.findings {
-        let is_alike = |other: &Finding| {
-            other.severity == Severity::Unknown && other.problem == finding.problem && other.fix == finding.fix
+    let mut entries: Vec<(&Item, String)> = vec![];
+    for item in items {
+        let is_alike = |other: &Item| {
+            other.severity == Some(Severity::Unknown) && other.text == item.text && other.fix == item.fix
         };
         match entries.iter_mut().find(|(other, _)| is_alike(other)) {
-            Some((_, checks)) => checks.extend([", ", finding.check.name()]),
-            None => entries.push((finding, finding.check.name().to_owned())),
+            Some((_, checks)) => checks.extend([", ", item.check]),
+            None => entries.push((item, item.check.to_owned())),
         }
     }
     let mut text = String::new();
-    for (finding, checks) in entries {
-        let style = match finding.severity {
+    for (item, checks) in entries {
+        let style = match item.severity {
             _ if !colours => Style::new(),
-            Severity::Critical => AnsiColor::Red.on_default().bold(),
-            Severity::Warning => AnsiColor::Yellow.on_default().bold(),
-            Severity::Unknown | Severity::Note => Style::new().bold(),
+            Some(Severity::Critical) => AnsiColor::Red.on_default().bold(),
+            Some(Severity::Warning) => AnsiColor::Yellow.on_default().bold(),
+            Some(Severity::Unknown | Severity::Note) => Style::new().bold(),
+            None => AnsiColor::Green.on_default(),
         };
-        let severity = finding.severity.name();
-        let _ = writeln!(text, "{style}{severity:<8}{style:#}  {checks}: {}", plain(&finding.problem));
-        let _ = writeln!(text, "          {}", plain(&finding.fix));
-        if let Some(command) = finding.command_line(connection) {
+        let _ = writeln!(text, "{style}{:<8}{style:#}  {checks}: {}", label(item), plain(&item.text));
+        if item.severity.is_some() {
+            let _ = writeln!(text, "          {}", plain(&item.fix));
+        }
+        if let Some(command) = item.command_line(connection) {
             let _ = writeln!(text, "          $ {}", plain(&command));
         }
     }
-    if verdict.severity().is_none() {
-        text += if verdict.has_denials { "No problem found.\n" } else { "No problem found. All checks ran.\n" };
-    }
     text
+}
+
+const fn closing(worst: Option<Severity>, verdict: &Verdict) -> &'static str {
+    match worst {
+        Some(_) => "",
+        None if verdict.has_denials => "No problem found.\n",
+        None => "No problem found. All checks ran.\n",
+    }
 }
