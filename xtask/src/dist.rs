@@ -13,6 +13,10 @@ use crate::{root, run, target};
 const CONTENTS: [&str; 7] =
     ["deploy/dist/config", "docs", "CHANGELOG.md", "CONTRIBUTING.md", "LICENSE", "README.md", "SECURITY.md"];
 
+/// These keep their paths, under which the manual names them.
+const DEPLOYMENT: [&str; 3] =
+    ["deploy/systemd/vltava.service", "deploy/compose/prometheus/alerts.yml", "deploy/compose/grafana"];
+
 /// Packs `binary` and returns the path of the tarball.
 pub fn build(binary: &Path) -> anyhow::Result<PathBuf> {
     let name = format!("vltava-{}-{ARCH}-{OS}", env!("CARGO_PKG_VERSION"));
@@ -23,6 +27,11 @@ pub fn build(binary: &Path) -> anyhow::Result<PathBuf> {
     }
     install_tools(binary, &tree.join("bin"))?;
     run(Command::new("cp").arg("-R").args(CONTENTS).arg(&tree).current_dir(root()))?;
+    for path in DEPLOYMENT {
+        let directory = tree.join(Path::new(path).parent().expect("it is in deploy/"));
+        fs::create_dir_all(&directory)?;
+        run(Command::new("cp").args(["-R", path]).arg(&directory).current_dir(root()))?;
+    }
     let tarball = output.join(format!("{name}.tar.gz"));
     run(Command::new("tar").arg("-czf").arg(&tarball).arg("-C").arg(&output).arg(&name))?;
     fs::remove_dir_all(&tree)?;
