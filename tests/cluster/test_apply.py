@@ -124,10 +124,55 @@ def test_a_bad_file_changes_nothing(tool, rest, message):
 
 
 def test_a_broker_applies_the_file_of_its_variable(make_cluster, tmp_path, monkeypatch):
-    (tmp_path / "start.yaml").write_text("topics: [{name: boxed}]")
+    # A new cluster has no records that a shorter retention could cost.
+    (tmp_path / "start.yaml").write_text("topics: [{name: boxed}]\nconfigs: {cluster: {log.retention.hours: 48}}")
     monkeypatch.setenv("VLTAVA_APPLY", str(tmp_path / "start.yaml"))
     tool = Tool(tmp_path, "-b", make_cluster(1).bootstrap)
     wait_for("the topic", lambda: "boxed" in tool.topics(), timeout=90)
+
+
+def test_an_old_strimzi_clusters_resources_are_applied(tool):
+    text = """\
+kind: List
+items:
+  - {kind: KafkaTopic, metadata: {name: offsets}, spec: {topicName: __transaction_state, partitions: 7}}
+  - {kind: KafkaTopic, metadata: {name: old}, spec: {config: {message.format.version: 2.8-IV1, segment.ms: 7000000}}}
+"""
+    warnings = tool.apply(text, "--yes").stderr
+    assert "f.yaml:3: this topic is internal" in warnings and "f.yaml:4: message.format.version is ignored" in warnings
+    assert "old" in tool.topics()
+    tool.apply(text, "--check")
+
+
+@pytest.mark.long
+def test_no_unit_shortens_retention_without_the_flag(make_cluster, tmp_path):
+    tool = Tool(tmp_path, "-b", make_cluster(1, log_retention_ms=100 * 3_600_000).bootstrap)
+    tool.apply("topics: [{name: t, config: {retention.ms: 7200000}}]", "--yes")
+    for text in ("{cluster: {log.retention.hours: 99}}", "{brokers: {1: {log.retention.minutes: 5999}}}"):
+        assert "shortens log.retention." in tool.apply(f"configs: {text}", "--yes", code=1).stderr
+    # A dynamic default in hours takes precedence over the properties file's milliseconds.
+    tool.apply("configs: {cluster: {log.retention.hours: 1}}", "--yes", "--allow-destructive")
+    assert "shortens retention.ms" in tool.apply("topics: [{name: t, config: {}}]", "--yes", code=1).stderr
+
+
+@pytest.mark.long
+def test_a_plan_that_adds_replicas_removes_none_after_the_prompt(cluster, tmp_path):
+    tool = Tool(tmp_path, "-b", cluster.brokers[0].address)
+    tool.apply("topics: [{name: asked, replicationFactor: 1}]", "--yes")
+    (tmp_path / "f.yaml").write_text("topics: [{name: asked, replicationFactor: 2}]")
+    keyboard, terminal = os.openpty()
+    with subprocess.Popen([binary(), "apply", "-f", tmp_path / "f.yaml", *tool.connection], stdin=terminal,
+                          stderr=subprocess.PIPE, text=True) as asking:
+        try:
+            assert asking.stderr and asking.stderr.read(len("Carry out")) == "Carry out"
+            tool.run("topics", "set-replication-factor", "asked", "3")
+            wait_for("the replicas", lambda: all(len(one["isr"]) == 3 for one in cluster.topic("asked").values()))
+        finally:
+            os.write(keyboard, b"y\n")
+        assert "added replicas meanwhile" in asking.stderr.read()
+    os.close(keyboard)
+    os.close(terminal)
+    assert tool.topics()["asked"]["replication_factor"] == 3
 
 
 @pytest.mark.long

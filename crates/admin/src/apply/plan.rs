@@ -36,7 +36,8 @@ pub fn plan(desired: &Desired, state: &State, prune: bool) -> Plan {
     }
     for (resource, settings) in &desired.configs {
         // A new topic gets its configs when it is created.
-        steps.extend(state.configs.get(resource).and_then(|current| configs::step(resource, settings, current)));
+        let current = state.configs.get(resource);
+        steps.extend(current.and_then(|current| configs::step(resource, settings, current, state.is_unused)));
     }
     steps.extend(schemas(desired, state, prune));
     steps.extend(access::quotas(desired, state, prune));

@@ -52,6 +52,8 @@ pub struct State {
     pub(super) authorizer: Authorizer,
     /// The principal that applies the files, if it is known.
     pub(super) caller: Option<String>,
+    /// The cluster is known to have only internal topics, so no default of the brokers can cost records.
+    pub(super) is_unused: bool,
 }
 
 /// The configs of one resource.
@@ -82,6 +84,9 @@ impl State {
             let place = &desired.configs[&resource].place;
             let configs = configs.with_context(|| format!("{place}: cannot read the configs of {resource}"))?;
             state.configs.insert(resource, configs);
+        }
+        if desired.configs.keys().any(|resource| matches!(resource, Resource::Cluster | Resource::Broker(_))) {
+            state.is_unused = is_unused(admin, state.caller.as_deref()).await;
         }
         if desired.users.is_some() {
             state.read_users(admin).await?;
@@ -193,6 +198,29 @@ impl State {
     }
 }
 
+/// ACLs can hide topics from all but a super user.
+async fn is_unused(admin: &mut Admin, caller: Option<&str>) -> bool {
+    admin.restart_time_limit();
+    if !admin.topics(None).await.is_ok_and(|topics| topics.iter().all(|topic| is_internal(topic_name(topic)))) {
+        return false;
+    }
+    let acls = admin.describe_acls(&AclFilter::default()).await;
+    if matches!(acls, Err(AdminError::Api(error)) if error.code == ErrorCode::SecurityDisabled) {
+        return true;
+    }
+    let authorizer = crate::authorizer::read(admin, None).await.unwrap_or_default();
+    caller.is_some_and(|caller| authorizer.super_users.contains(caller))
+}
+
+/// A config's value in the unit of the topic config behind it.
+pub(super) fn in_topics_unit(name: &str, value: &str) -> String {
+    match (name.rsplit('.').next(), value.trim().parse::<i64>()) {
+        (Some("hours"), Ok(hours)) => hours.saturating_mul(3_600_000).to_string(),
+        (Some("minutes"), Ok(minutes)) => minutes.saturating_mul(60_000).to_string(),
+        _ => value.to_owned(),
+    }
+}
+
 /// Whether a move of replicas sets the config, and removes it afterwards.
 pub(super) fn is_transient(name: &str) -> bool {
     copy_class(name) == CopyClass::Placement
@@ -267,19 +295,10 @@ async fn inherited_by_cluster(admin: &mut Admin) -> anyhow::Result<BTreeMap<&'st
 fn inherited(resource: &Resource, entries: &[DescribeConfigsResourceResult]) -> BTreeMap<&'static str, String> {
     let value = |(key, broker_key): (&'static str, &'static str)| {
         let entry = entries.iter().find(|entry| entry.name.as_str() == key || entry.name.as_str() == broker_key)?;
-        // The sources' codes rise as their precedence falls. A smaller unit takes precedence over all of a larger one.
+        // The sources' codes rise as their precedence falls. Within a source, the first synonym takes precedence.
         let synonyms = entry.synonyms.iter().filter(|synonym| synonym.source > resource.source());
-        let scaled = synonyms.filter_map(|synonym| {
-            let scale = match synonym.name.as_str().rsplit('.').next() {
-                Some("hours") => 3_600_000,
-                Some("minutes") => 60_000,
-                _ => 1,
-            };
-            Some((scale, synonym.value.as_deref()?))
-        });
-        let value = match scaled.min_by_key(|(scale, _)| *scale) {
-            Some((1, value)) => value.to_owned(),
-            Some((scale, value)) => value.trim().parse::<i64>().ok()?.saturating_mul(scale).to_string(),
+        let value = match synonyms.filter(|synonym| synonym.value.is_some()).min_by_key(|synonym| synonym.source) {
+            Some(synonym) => in_topics_unit(synonym.name.as_str(), synonym.value.as_deref()?),
             None => topic_config(key)?.default?.to_owned(),
         };
         Some((key, value))

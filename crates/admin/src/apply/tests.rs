@@ -97,6 +97,9 @@ fn only_steps_that_can_cost_records_are_destructive() {
         ("topics: [{name: new, config: {retention.ms: 1, cleanup.policy: compact}}]", false),
         ("configs: {cluster: {log.retention.ms: 99}}", true),
         ("configs: {cluster: {log.retention.ms: 101}}", false),
+        ("configs: {cluster: {log.retention.hours: 0}}", true),
+        ("configs: {cluster: {log.retention.hours: -1}}", false),
+        ("configs: {cluster: {log.retention.hours: 0, log.retention.minutes: 1}}", false),
         ("configs: {brokers: {1: {}}}", true),
     ] {
         let plan = plan(&read(text).unwrap(), &cluster(), false);

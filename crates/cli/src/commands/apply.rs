@@ -184,5 +184,8 @@ async fn take(
             planned.extend(replication.plan(topic, *to).with_context(|| format!("cannot change topic {topic}"))?);
         }
     }
+    // The cluster may have changed since the plan was shown.
+    let removes = planned.iter().any(|one| one.to.len() < one.from.len());
+    ensure!(!removes || steps[0].stage == Stage::FewerReplicas, "another command has added replicas meanwhile");
     moves::resize(planned, &replication.assignment, admin, common, console).await
 }

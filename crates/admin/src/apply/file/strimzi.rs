@@ -7,6 +7,7 @@ use vltava_acl::{CLUSTER_NAME, ResourceType};
 use super::yaml::Node;
 use super::{ACL_RESOURCES, Outcome, Rule};
 use crate::apply::desired::{Desired, Resource, Settings};
+use crate::apply::plan::is_internal;
 
 const QUOTAS: [(&str, &str); 4] = [
     ("producerByteRate", "producer_byte_rate"),
@@ -14,6 +15,10 @@ const QUOTAS: [(&str, &str); 4] = [
     ("requestPercentage", "request_percentage"),
     ("controllerMutationRate", "controller_mutation_rate"),
 ];
+
+/// Kafka 4.0 removed these topic configs, and the files of older clusters still have them.
+const REMOVED_CONFIGS: [&str; 3] =
+    ["message.downconversion.enable", "message.format.version", "message.timestamp.difference.max.ms"];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Authentication {
@@ -52,13 +57,22 @@ fn topic(desired: &mut Desired, metadata: &Node, spec: Option<&Node>) -> Outcome
         desired.foreign_topics.insert(name.name()?.to_owned());
         return Ok(());
     }
+    // Older operators made a resource of every topic.
+    if is_internal(name.name()?) {
+        desired.warnings.push(name.place.error("this topic is internal, so it is left to the cluster"));
+        return Ok(());
+    }
     desired.add_topic(name, field("partitions"), field("replicas"))?;
     let resource = Resource::Topic(name.name()?.to_owned());
     if let Some(config) = field("config") {
-        return desired.add_settings(resource, config, &|_, _| Err("expected a single value".to_owned()));
+        desired.add_settings(resource.clone(), config, &|_, _| Err("expected a single value".to_owned()))?;
     }
     // Strimzi removes the overrides of a topic that has no `config`.
-    desired.configs.insert(resource, Settings { place: name.place.clone(), values: BTreeMap::new() });
+    let none = || Settings { place: name.place.clone(), values: BTreeMap::new() };
+    let settings = desired.configs.entry(resource).or_insert_with(none);
+    for (key, setting) in REMOVED_CONFIGS.into_iter().filter_map(|key| settings.values.remove_entry(key)) {
+        desired.warnings.push(setting.place.error(format!("{key} is ignored, because Kafka 4.0 removed it")));
+    }
     Ok(())
 }
 
