@@ -154,6 +154,7 @@ mrefky/kafka-longhorn:
     externalAccess: {enabled: true, service: {type: LoadBalancer, loadBalancerIPs: [192.0.2.21, 192.0.2.22, 192.0.2.23]}}
   ours:
     global: {storageClass: longhorn}
+    useGlobal: true
     storage: {size: 2Gi}
     external: {enabled: true, type: LoadBalancer, loadBalancerIPs: [192.0.2.21, 192.0.2.22, 192.0.2.23]}
   resources: [Service/vltava-2-external]

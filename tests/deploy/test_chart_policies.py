@@ -41,7 +41,7 @@ def test_two_dependencies_of_one_release_stay_apart_and_take_the_global_values(t
                    "defaultStorageClass": "fast"},
         "first": {"enabled": True, "nameOverride": "kafka", "image": {"pullSecrets": ["a"]}, **ALL_PODS},
         "second": {"fullnameOverride": "events", "image": {"repository": "own.example/vltava"},
-                   "storage": {"ignoreGlobalClass": True}},
+                   "storage": {"className": "slow"}},
         "third": {"enabled": False},
     }, chart=tmp_path, release="shop")
     pods = templates(resources)
@@ -55,7 +55,15 @@ def test_two_dependencies_of_one_release_stay_apart_and_take_the_global_values(t
         "mirror.example/vltava:latest"}
     assert pods[second]["spec"]["containers"][0]["image"] == "own.example/vltava:latest"
     claims = [resources[name]["spec"]["volumeClaimTemplates"][0]["spec"] for name in (first, second)]
-    assert [claim.get("storageClassName") for claim in claims] == ["fast", None]
+    assert [claim.get("storageClassName") for claim in claims] == ["fast", "slow"]
+
+
+@pytest.mark.parametrize(("values", "image"), [
+    ({"useGlobal": True}, "mirror.example/vltava:latest"), ({"useGlobal": False, "nameOverride": "a"}, "vltava:latest"),
+])
+def test_a_value_decides_whether_global_applies(values, image):
+    pods = templates(render(values | {"global": {"imageRegistry": "mirror.example"}}))
+    assert {pod["spec"]["containers"][0]["image"] for pod in pods.values()} == {image}
 
 
 @pytest.mark.parametrize(("adapt", "options", "has_ids"), [
@@ -158,6 +166,13 @@ def test_the_network_policy_admits_only_brokers_as_nodes(is_open):
     assert admitted == {9093: {"StatefulSet/vltava"}, 9092: clients, 8081: clients, 9644: clients}
 
 
+def test_the_chart_has_a_copy_of_the_alerts():
+    """A link would break in a copy of the chart, and in a checkout on Windows."""
+    assert not [path for path in CHART.rglob("*") if path.is_symlink()]
+    source, copy = ROOT / "deploy/compose/prometheus/alerts.yml", CHART / "files/alerts.yml"
+    assert copy.read_text() == source.read_text(), f"run: cp {source} {copy}"
+
+
 def test_the_packaged_chart_has_every_alert_for_its_own_cluster(tmp_path):
     subprocess.run([HELM, "package", CHART, "--destination", tmp_path], check=True)
     resources = render(MONITORED | {"console": {"enabled": True}}, chart=next(tmp_path.glob("*.tgz")))
@@ -216,13 +231,14 @@ def test_without_tls_or_volumes_nodes_log_in_and_a_rolling_update_keeps_the_reco
     assert "authentication failed" in as_user(*node, "brokers", code=None).lower()
     assert "no broker is removed" in pods.run_job("vltava-drain").stdout
 
+    probe = pods.stateful_set["spec"]["template"]["spec"]["containers"][0]["readinessProbe"]
     for ordinal in (2, 1, 0):
         pods.running[ordinal].terminate()
         pods.running[ordinal].wait(120)
         shutil.rmtree(pods.root(ordinal))
         pods.start(ordinal)
         pods.wait_ready(ordinal)
-        time.sleep(pods.stateful_set["spec"]["minReadySeconds"])
+        time.sleep((probe["successThreshold"] - 1) * probe["periodSeconds"])
     assert "ahoj" in as_user(*admin, "consume", "orders")
 
 

@@ -1,4 +1,4 @@
-"""The values of the released chart still render what Kubernetes cannot change."""
+"""The values of the released chart still render the same resources."""
 
 import shutil
 import tarfile
@@ -15,19 +15,21 @@ EVERYTHING = SECURED | {
     "image": {"repository": "registry.example/vltava", "pullSecrets": ["registry"]},
 }
 BALANCED = {"external": {"enabled": True, "type": "LoadBalancer", "domain": "kafka.example"}, "voters": 1}
+#: A parent chart's values, which the released chart ignored.
+PARENT = {"global": {"imageRegistry": "mirror.example", "imagePullSecrets": "parent", "storageClass": "fast",
+                     "compatibility": True}}
 
 
-def immutable(resource):
-    spec = resource.get("spec", {})
-    if resource["kind"] == "StatefulSet":
-        fields = {key: value for key, value in spec.items() if key != "template"}
-        return fields, resource["metadata"]["annotations"]["vltava/quorum"]
-    return [spec.get(key) for key in ("selector", "clusterIP", "type", "ports")], resource.get("roleRef")
+def comparable(resource):
+    """Without the chart's version, and the checksum of the pod template's text."""
+    resource["metadata"]["labels"].pop("helm.sh/chart")
+    resource["metadata"].get("annotations", {}).pop("vltava/pod-template", None)
+    return resource
 
 
-@pytest.mark.parametrize(("release", "values"), [("vltava", {}), ("shop", EVERYTHING), ("my-vltava-1", BALANCED)])
-def test_names_selectors_and_claims_stay(release, values):
-    before, after = ({name: immutable(one) for name, one in render(values, chart=chart, release=release).items()}
+@pytest.mark.parametrize(("release", "values"), [("vltava", PARENT), ("shop", EVERYTHING), ("my-vltava-1", BALANCED)])
+def test_the_resources_stay(release, values):
+    before, after = ({name: comparable(one) for name, one in render(values, chart=chart, release=release).items()}
                      for chart in (RELEASED, CHART))
     assert after == before
 

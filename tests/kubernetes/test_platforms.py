@@ -15,9 +15,12 @@ from commands import CommandFailed, apply, get, run, wait_for
 from load import PARTITIONS, Load
 from test_chart import PASSWORD, from_outside, store_secret
 
+# One test may start the cluster, install a chart and roll its pods.
+pytestmark = pytest.mark.timeout(1500)
+
 SINGLE = {"replicas": 1, "voters": 1}
-#: What OpenShift's admission adds to a pod that names no ids.
-RANDOM_USER = {"runAsUser": 1000680000, "runAsGroup": 0, "fsGroup": 1000680000}
+#: What OpenShift's admission adds to a pod that names no ids. The sandbox has only those below 65536.
+RANDOM_USER = {"runAsUser": 60680, "runAsGroup": 0, "fsGroup": 60680}
 
 
 def login(user, password):
@@ -36,8 +39,8 @@ def roll(brokers, load, upgrade):
 
 
 def test_an_upgrade_from_the_released_chart_loses_nothing(cluster):
-    """VLTAVA_OLD_BINARY names the released broker. Without it, both images have the new one."""
-    images.load_minimal(Path(os.environ.get("VLTAVA_OLD_BINARY", os.environ["VLTAVA_BINARY"])), "released")
+    """VLTAVA_OLD_BINARY is the absolute path of the released broker. Without it, both images have the new one."""
+    images.load_minimal(Path(os.environ.get("VLTAVA_OLD_BINARY") or os.environ["VLTAVA_BINARY"]), "released")
     brokers = Brokers("upgraded", "shop-vltava")
     with namespace("upgraded"):
         # The released chart ignored this class, and the claims cannot change.

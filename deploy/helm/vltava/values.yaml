@@ -1,8 +1,11 @@
 # docs/operate/kubernetes.md explains how to install, scale and upgrade.
 # docs/operate/bitnami-chart.md translates the values of Bitnami's Kafka chart.
 
-# As a dependency, the chart also takes `enabled` for its `condition`, and reads these values under `global`:
-# imageRegistry, imagePullSecrets, defaultStorageClass or storageClass, and compatibility.openshift.adaptSecurityContext.
+# As a dependency, the chart also takes `enabled` for its `condition`, and global.compatibility.openshift.adaptSecurityContext.
+
+# Whether imageRegistry, imagePullSecrets, and storageClass or defaultStorageClass under `global` apply.
+# By default they do only with a name override.
+# useGlobal: true
 
 # Resources are named <release>-<nameOverride>, or <fullnameOverride>. A new name starts a new, empty cluster.
 nameOverride: ""
@@ -44,9 +47,8 @@ allowUnreadyAtRevision: 0
 # The volume of each broker. An upgrade cannot change these.
 storage:
   size: 20Gi
-  # Empty selects the class under `global`, or else the cluster's default class.
+  # Empty selects the class that useGlobal gives, or else the cluster's default class.
   className: ""
-  ignoreGlobalClass: false
   # A second volume for each broker's journal, such as 1Gi, or 6Gi for thousands of active partitions.
   # Only for a new installation.
   journalSize: ""

@@ -6,7 +6,7 @@ known:
        enabled, external, extraEnvVars, extraEnvVarsCM, extraEnvVarsSecret, extraVolumeMounts, extraVolumes, fullnameOverride,
        global, image, metrics, nameOverride, networkPolicy, nodeSelector, persistence, podAnnotations, podLabels,
        podSecurityContext, priorityClassName, provisioning, rack, replicas, resources, sasl, scaling, schemaRegistry,
-       serviceAccountName, storage, tieredStorage, tls, tolerations, topologySpreadConstraints, voters]
+       serviceAccountName, storage, tieredStorage, tls, tolerations, topologySpreadConstraints, useGlobal, voters]
   image: [digest, pullPolicy, pullSecrets, registry, repository, tag]
   metrics: [prometheusRule, serviceMonitor]
   metrics.prometheusRule: [enabled, labels, namespace]

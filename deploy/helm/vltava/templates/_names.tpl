@@ -36,12 +36,21 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- merge dict (index . 1) (last . | default dict) $common | toJson }}
 {{- end }}
 
+{{/*
+The values under `global` that apply, as JSON. Earlier charts ignored them, and a running cluster can change neither its storage
+class nor, safely, its registry. Those charts had no name overrides, so a cluster with one is not affected.
+*/}}
+{{- define "vltava.global" -}}
+{{- $isUsed := kindIs "bool" .Values.useGlobal | ternary .Values.useGlobal (or .Values.nameOverride .Values.fullnameOverride) }}
+{{- and $isUsed .Values.global | default dict | toJson }}
+{{- end }}
+
 {{/* `global.imageRegistry` does not apply to a repository that names its own registry. */}}
 {{- define "vltava.image" -}}
 {{- $image := .Values.image }}
 {{- $registry := $image.registry }}
 {{- if not (regexMatch `^([^/]*[.:][^/]*|localhost)/` $image.repository) }}
-{{- $registry = (.Values.global).imageRegistry | default $registry }}
+{{- $registry = (include "vltava.global" . | fromJson).imageRegistry | default $registry }}
 {{- end }}
 {{- with $registry }}{{ . }}/{{ end }}{{ $image.repository }}:{{ $image.tag }}{{ with $image.digest }}@{{ . }}{{ end }}
 {{- end }}

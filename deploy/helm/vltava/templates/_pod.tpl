@@ -143,6 +143,10 @@ spec:
         periodSeconds: 2
         timeoutSeconds: 2
         failureThreshold: 2
+        {{- if include "vltava.isEphemeral" . }}
+        # A new pod is empty, and may be ready just before it votes again. Parallel updates and evictions ignore minReadySeconds.
+        successThreshold: 6
+        {{- end }}
       {{- with .Values.resources }}
       resources: {{ toJson . }}
       {{- end }}

@@ -3,7 +3,7 @@
 {{- $default := dict "runAsNonRoot" true "runAsUser" 1000 "runAsGroup" 1000 "fsGroup" 1000 "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") -}}
 securityContext: {{ include "vltava.securityContext" (list . $default .Values.podSecurityContext) }}
 {{- $pullSecrets := list }}
-{{- range concat .Values.image.pullSecrets ((.Values.global).imagePullSecrets | default list) }}
+{{- range concat .Values.image.pullSecrets ((include "vltava.global" . | fromJson).imagePullSecrets | default list) }}
 {{- $pullSecrets = append $pullSecrets (kindIs "map" . | ternary . (dict "name" .)) }}
 {{- end }}
 {{- with $pullSecrets }}
@@ -39,10 +39,12 @@ securityContext: {{ include "vltava.securityContext" (list . $default .Values.co
 {{- $_ := unset $context $key }}
 {{- end }}
 {{- end }}
-{{- $adapt := ((($root.Values.global).compatibility).openshift).adaptSecurityContext | default "auto" }}
-{{- if not (has $adapt (list "auto" "force" "disabled")) }}
-{{- fail "global.compatibility.openshift.adaptSecurityContext must be auto, force or disabled" }}
+{{- /* A parent chart may use these keys for something else. */}}
+{{- $adapt := $root.Values.global }}
+{{- range list "compatibility" "openshift" "adaptSecurityContext" }}
+{{- $adapt = and (kindIs "map" $adapt) (get $adapt .) }}
 {{- end }}
+{{- $adapt = $adapt | default "auto" | toString }}
 {{- if or (eq $adapt "force") (and (eq $adapt "auto") ($root.Capabilities.APIVersions.Has "security.openshift.io/v1")) }}
 {{- $context = omit $context "runAsUser" "runAsGroup" "fsGroup" }}
 {{- end }}

@@ -8,15 +8,10 @@
 {{ if not (or (include "vltava.isEphemeral" .) (.Values.persistence).existingClaim) }}true{{ end }}
 {{- end }}
 
-{{/* The class of the data's claims. A running StatefulSet keeps its class whatever `global` says, because it cannot change. */}}
+{{/* The class of the data's claims. */}}
 {{- define "vltava.storageClass" -}}
-{{- $global := (.Values.global).storageClass | default (.Values.global).defaultStorageClass }}
-{{- if or .Values.storage.className .Values.storage.ignoreGlobalClass (not $global) }}
-{{- .Values.storage.className }}
-{{- else }}
-{{- $claims := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "vltava.name" .) | dig "spec" "volumeClaimTemplates" list }}
-{{- if $claims }}{{ $spec := (first $claims).spec }}{{ $spec.storageClassName | default (hasKey $spec "storageClassName" | ternary "-" "") }}{{ else }}{{ $global }}{{ end }}
-{{- end }}
+{{- $global := include "vltava.global" . | fromJson }}
+{{- coalesce .Values.storage.className $global.storageClass $global.defaultStorageClass | default "" }}
 {{- end }}
 
 {{- define "vltava.checkStorage" -}}

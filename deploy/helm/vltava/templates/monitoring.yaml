@@ -32,9 +32,6 @@ spec:
 {{- fail "metrics.prometheusRule.enabled needs metrics.serviceMonitor.enabled, whose labels the alerts select" }}
 {{- end }}
 {{- $groups := (.Files.Get "files/alerts.yml" | fromYaml).groups }}
-{{- if not $groups }}
-{{- fail "the chart's files/alerts.yml has no rules. It is a symbolic link, which a clone on Windows lacks; copy deploy/compose/prometheus/alerts.yml over it" }}
-{{- end }}
 {{- /* One Prometheus may scrape several clusters, so each series is limited to this one. */}}
 {{- $scope := dict "namespace" .Release.Namespace "service" (print $name "-headless") }}
 {{- $matchers := printf "namespace=%q,service=%q" $scope.namespace $scope.service }}

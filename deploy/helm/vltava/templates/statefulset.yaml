@@ -17,10 +17,6 @@ spec:
   replicas: {{ int .Values.replicas }}
   # No broker becomes ready without a quorum, so the pods must start together.
   podManagementPolicy: Parallel
-  {{- if include "vltava.isEphemeral" . }}
-  # A new pod is empty, and may be ready just before it votes again.
-  minReadySeconds: 10
-  {{- end }}
   updateStrategy:
     type: RollingUpdate
     # Without this, a pod that is deleted during an update may return with the old template.
