@@ -72,11 +72,11 @@ def test_a_loss_is_shown_after_the_next_commit(cluster):
     consumer.subscribe(["resumed"])
     wait_for("the assignment", lambda: consumer.poll(0.1) or consumer.assignment())
     shell.run("configs set topic resumed retention.ms=1000")
-    wait_for("the event", lambda: "missed 90 records of resumed" in shell.run("groups describe resumed").stdout, 90)
+    wait_for("the event", lambda: "missed 90 records of resumed" in shell.run("groups describe resumed").stderr, 90)
     consumer.commit(offsets=[TopicPartition("resumed", 0, 100)], asynchronous=False)
     consumer.close()
     assert outlook(cluster, "resumed") == (0, None)
-    assert shell.run("groups describe resumed").stdout.count("missed 90 records") == 1
+    assert shell.run("groups describe resumed").stderr.count("missed 90 records") == 1
 
 
 def test_a_group_is_close_to_the_limit_in_bytes(cluster):

@@ -38,7 +38,7 @@ def settle(*members):
 
 def line_with(cluster, group, *words):
     def find():
-        lines = Shell(cluster.bootstrap).run(f"groups describe {group}").stdout.splitlines()
+        lines = Shell(cluster.bootstrap).run(f"groups describe {group}").stderr.splitlines()
         return [line for line in lines if all(word in line for word in words)]
 
     return wait_for(f"a line with {words}", find)[-1]
@@ -49,14 +49,16 @@ def test_the_blocker_and_the_causes_are_named(cluster, protocol):
     busy = member(cluster, protocol, "busy", protocol)
     settle(busy)
     late = member(cluster, protocol, "late", protocol)
-    blocked = line_with(cluster, protocol, "waits in a rebalance", "client busy", "rebalance timeout ends in")
-    assert busy.memberid() in blocked and ", host " in blocked
+    blocked = line_with(cluster, protocol, "waits in a rebalance", "client busy", "max.poll.interval.ms) ends in")
+    assert f"client busy at 127.0.0.1 (member ...{busy.memberid()[-6:]})" in blocked
+    assert len(Shell(cluster.bootstrap).run(f"groups describe {protocol}").stdout.splitlines()) == 3, "only the table"
     settle(busy, late)
     line_with(cluster, protocol, "rebalanced in", "with 2 members")
     culprit = late.memberid()
     late.close()
     settle(busy)
-    line_with(cluster, protocol, "with 1 member:", culprit, ") left")
+    line_with(cluster, protocol, f"{culprit[-6:]}) left")
+    line_with(cluster, protocol, "with 1 member; causes: 1 left")
     assert not [row for row in Shell(cluster.bootstrap).rows("doctor", code=None) if row["check"] == "groups"]
     busy.close()
 
@@ -65,17 +67,27 @@ def test_a_member_with_another_assignor_is_named(cluster):
     first = member(cluster, "mixed", "first")
     settle(first)
     other = member(cluster, "mixed", "other", **{"partition.assignment.strategy": "cooperative-sticky"})
-    line_with(cluster, "mixed", "refused", "client other", "[cooperative-sticky]", "with range")
+    line_with(cluster, "mixed", "refused", "client other", "strategy is cooperative-sticky, but the group uses range")
     other.close()
     first.close()
 
 
+def test_a_fenced_static_member_is_named(cluster):
+    first = member(cluster, "static", "first", **{"group.instance.id": "pod-0"})
+    settle(first)
+    second = member(cluster, "static", "second", **{"group.instance.id": "pod-0"})
+    line_with(cluster, "static", "refused client first at 127.0.0.1 (instance pod-0", "FENCED_INSTANCE_ID")
+    second.close()
+    first.close()
+
+
 @pytest.mark.long
-def test_the_doctor_names_a_member_that_keeps_exceeding_its_poll_interval_and_one_that_hangs(cluster):
+def test_the_doctor_names_a_slow_a_stuck_and_a_refused_member(cluster):
     slow = member(cluster, "flapping", "slow", **{"session.timeout.ms": 6000, "max.poll.interval.ms": 6000})
     stuck = member(cluster, "hanging", "stuck")
     settle(stuck)
     waiting = member(cluster, "hanging", "waiting")
+    refused = member(cluster, "hanging", "refused", **{"partition.assignment.strategy": "cooperative-sticky"})
     shell = Shell(cluster.bootstrap)
     for _ in range(6):
         settle(slow)
@@ -83,11 +95,13 @@ def test_the_doctor_names_a_member_that_keeps_exceeding_its_poll_interval_and_on
         wait_for("its revocation", lambda: slow.poll(0.05) is None and not slow.assignment())
 
     def findings():
-        found = {row["problem"].split()[1]: row for row in shell.rows("doctor", code=None) if row["check"] == "groups"}
-        return len(found) == 2 and found
+        rows = [row for row in shell.rows("doctor", code=None) if row["check"] == "groups"]
+        found = {" ".join(row["problem"].split()[1:4]): row for row in rows}
+        return len(found) == 3 and found
 
-    found = wait_for("both findings", findings, 120)
-    assert "keeps rebalancing" in found["flapping"]["problem"] and "max.poll.interval.ms" in found["flapping"]["fix"]
-    assert "client stuck" in found["hanging"]["problem"]
-    for consumer in (slow, stuck, waiting):
+    found = wait_for("all findings", findings, 120, 1)
+    assert "max.poll.interval.ms" in found["flapping keeps rebalancing:"]["fix"]
+    assert "client stuck" in found["hanging waits in"]["problem"]
+    assert "client refused" in found["hanging keeps refusing"]["problem"]
+    for consumer in (slow, refused, stuck, waiting):
         consumer.close()

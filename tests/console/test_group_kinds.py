@@ -4,7 +4,7 @@ import json
 import struct
 
 import pytest
-from confluent_kafka import Producer
+from confluent_kafka import Consumer, Producer
 from playwright.sync_api import expect
 
 from console.pages import actions, commit, request, visit, watermarks
@@ -128,3 +128,24 @@ def test_the_assignment_of_a_connect_worker_is_not_read_as_partitions(page, clus
     visit(page, broker, f"group?name={name}")
     expect(actions(page)).to_have_text(["Delete group"])
     expect(page.locator(".tile .label")).to_have_text(["State", "Members"])
+
+
+@pytest.mark.long
+def test_a_group_shows_who_blocks_its_rebalance(page, cluster, broker):
+    def member(client_id):
+        consumer = Consumer({"bootstrap.servers": broker.address, "group.id": "blocked", "client.id": client_id})
+        consumer.subscribe(["blocked"], on_revoke=lambda *_: None)
+        return consumer
+
+    create_topic(cluster, "blocked")
+    busy = member("<b>busy</b>")
+    wait_for("the assignment", lambda: busy.poll(0.1) or busy.assignment())
+    late = member("late")
+    wait_for("the rebalance", lambda: api(broker, "group/history?name=blocked")["problems"])
+    visit(page, broker, "group?name=blocked")
+    expect(page.get_by_text("waits in a rebalance: client <b>busy</b> at 127.0.0.1")).to_be_visible()
+    expect(page.get_by_role("cell", name="with 1 member; causes: 1 joined")).to_be_visible()
+    page.get_by_role("link", name="All events of this group").click()
+    expect(page.get_by_text("group-rebalanced", exact=True)).to_be_visible()
+    busy.close()
+    late.close()

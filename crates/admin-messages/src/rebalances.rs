@@ -18,10 +18,12 @@ pub struct Request {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trouble {
     pub group: String,
-    /// A few of the members that a rebalance waits for, each as a clause that begins with "member".
+    /// A few of the members that a rebalance waits for, each as a clause.
     pub blockers: Vec<String>,
     pub blocker_count: usize,
     pub repetition: Option<Repetition>,
+    /// How often clients have been refused, and the latest of them, if that has gone on for `min_wait_ms`.
+    pub refusals: Option<String>,
 }
 
 /// A client that keeps making its group rebalance.

@@ -41,7 +41,10 @@ pub async fn explain(admin: &mut Admin, group: &str) -> Explanation {
     });
     let (present, latest, losses) = tokio::join!(present, Box::pin(latest), Box::pin(losses));
     let present = present.ok().and_then(Result::ok).unwrap_or_default();
-    let problems = present.iter().flat_map(|trouble| [hang(trouble, usize::MAX), repetition(trouble)]).flatten();
+    let problems = present
+        .iter()
+        .flat_map(|trouble| [hang(trouble, usize::MAX), repetition(trouble), refusals(trouble)])
+        .flatten();
     let mut events = [losses.events, latest.events].concat();
     events.sort_by_key(|event| (event.time_ms, event.node, event.sequence));
     events.dedup();
@@ -83,4 +86,8 @@ pub(crate) fn hang(trouble: &Trouble, shown: usize) -> Option<String> {
 pub(crate) fn repetition(trouble: &Trouble) -> Option<String> {
     let Repetition { description, .. } = trouble.repetition.as_ref()?;
     Some(printable(&format!("group {} keeps rebalancing: {description}", trouble.group)))
+}
+
+pub(crate) fn refusals(trouble: &Trouble) -> Option<String> {
+    Some(printable(&format!("group {} keeps refusing clients: {}", trouble.group, trouble.refusals.as_ref()?)))
 }

@@ -41,14 +41,10 @@ impl Losses {
     pub fn after(&self, groups: &[Consumption], starts: &LogStarts, now: TimestampMs) -> (Self, Vec<Loss>) {
         let (mut next, mut losses) = (Self::default(), Vec::new());
         for group in groups {
-            let (known, liveness) = (self.settled.get(&group.group_id), liveness(group, now));
-            // It may have begun at an offset that was gone long ago.
-            let is_new = known.is_none() && liveness == Liveness::CommittedRecently;
-            let mut settled = known.cloned().unwrap_or_default();
-            let read = group.offsets.chunk_by(|a, b| a.topic == b.topic);
-            for offsets in read.filter(|offsets| liveness != Liveness::Abandoned && can_lose(group, &offsets[0].topic))
-            {
-                losses.extend(settle(offsets, starts, &mut settled).filter(|_| !is_new));
+            let mut settled = self.settled.get(&group.group_id).cloned().unwrap_or_default();
+            if liveness(group, now) != Liveness::Abandoned {
+                let read = group.offsets.chunk_by(|a, b| a.topic == b.topic).filter(|it| can_lose(group, &it[0].topic));
+                losses.extend(read.filter_map(|offsets| settle(offsets, starts, &mut settled)));
             }
             next.settled.insert(group.group_id.clone(), settled);
         }
@@ -130,8 +126,12 @@ mod tests {
     }
 
     #[test]
-    fn new_groups_and_purged_or_former_topics_lose_nothing() {
-        assert_eq!(polls("t", 0, [(0, 50, false), (0, 50, true)]), [0, 0]);
+    fn a_group_may_be_overtaken_before_the_first_poll() {
+        assert_eq!(polls("t", 0, [(10, 50, false), (10, 50, true)]), [40, 0]);
+    }
+
+    #[test]
+    fn purged_or_former_topics_lose_nothing() {
         assert_eq!(polls("g-counts-repartition", 0, [(10, 0, true), (10, 50, true)]), [0, 0]);
         assert_eq!(polls("former", 0, [(10, 0, true), (10, 50, true)]), [0, 0]);
     }

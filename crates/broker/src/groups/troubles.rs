@@ -31,6 +31,7 @@ fn message(trouble: GroupTrouble) -> Trouble {
         group: trouble.group_id,
         blockers: trouble.blockers.iter().map(ToString::to_string).collect(),
         blocker_count: trouble.blocker_count,
+        refusals: trouble.refusals,
         repetition: trouble
             .repetition
             .map(|found| Repetition { reason: found.reason().to_owned(), description: found.to_string() }),

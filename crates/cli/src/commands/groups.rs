@@ -119,7 +119,7 @@ async fn describe(admin: &mut Admin, group: &str) -> anyhow::Result<Group> {
     Group::describe(admin, group).await.map_err(cannot(format!("describe {group}")))
 }
 
-/// Follows the table of `vltava queues describe` too. Scripts get the same from `vltava events` and the doctor.
+/// Follows the table of `vltava queues describe` too. It goes to standard error, because scripts read that table.
 pub(super) async fn explain(admin: &mut Admin, group: &str, common: &Common, console: &mut Console<'_>) -> Outcome {
     if common.output != Format::Table {
         return Ok(());
@@ -127,16 +127,15 @@ pub(super) async fn explain(admin: &mut Admin, group: &str, common: &Common, con
     admin.restart_time_limit();
     let explanation = Box::pin(rebalances::explain(admin, group)).await;
     for problem in &explanation.problems {
-        console.line(format_args!("\n{problem}"))?;
+        console.complain(format_args!("\n{problem}"))?;
     }
-    let mut report = Report::new(&["time", "event"]);
+    let mut report = Report::new(&["time (utc)", "event"]);
     for event in &explanation.events {
         let time = Timestamp::from_second(event.time_ms / 1000).ok().map(|time| time.to_string());
         report.push(vec![json!(time), json!(printable(&event.message))]);
     }
     if !report.is_empty() {
-        console.line("")?;
-        common.show(&report, console)?;
+        console.complain(format_args!("\n{}", report.show(Format::Table, false).trim_end()))?;
     }
     if !explanation.silent_nodes.is_empty() {
         console.complain(format_args!(

@@ -367,8 +367,16 @@ impl Step<'_> {
         self.history.progress(&self.group.group_id, member, self.now);
     }
 
+    /// As [`Step::note_progress`], unless the member has been waiting itself.
+    fn note_arrival(&mut self, member_id: &str) {
+        if self.group.members.get(member_id).is_some_and(|it| it.awaiting_join.is_none() && it.awaiting_sync.is_none())
+        {
+            self.note_progress(member_id);
+        }
+    }
+
     fn expel(&mut self, member_id: &str, reason: Reason) {
-        self.note_progress(member_id);
+        self.note_arrival(member_id);
         self.blame(member_id, reason);
         self.remove_member(member_id);
     }
@@ -446,7 +454,7 @@ impl Step<'_> {
         let has_same_protocols = self.group.members[member_id].has_protocols(&request.protocols);
         match self.group.state {
             GroupState::PreparingRebalance => {
-                self.note_progress(member_id);
+                self.note_arrival(member_id);
                 self.rejoin(token, request);
             }
             // The member missed the response, so send it again.
@@ -525,6 +533,7 @@ impl Step<'_> {
         if let Some(token) = old_member.awaiting_sync {
             self.reply(token, sync_error(ErrorCode::FencedInstanceId));
         }
+        self.history.displaced(&self.group.group_id, old_member.participant(), self.now);
         self.group.replace_static_member(instance_id, old_member_id, &new_member_id);
         self.cancel_session(old_member_id);
         self.update_member(&new_member_id, token, request);

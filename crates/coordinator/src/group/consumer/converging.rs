@@ -15,9 +15,11 @@ impl Converging for ConsumerGroup {
         self.members.len()
     }
 
-    fn is_settled(&self) -> bool {
-        let mut present = self.members.values().filter(|member| !member.current.is_away());
-        present.all(|member| !self.is_target_stale() && self.is_reconciled(member))
+    fn unsettled(&self, start: &str) -> Option<&String> {
+        let mut members = self.members.range(start.to_owned()..).chain(self.members.range(..start.to_owned()));
+        members
+            .find(|(_, member)| !member.current.is_away() && (self.is_target_stale() || !self.is_reconciled(member)))
+            .map(|(member_id, _)| member_id)
     }
 
     fn participant(&self, member_id: &str) -> Option<Participant> {

@@ -12,6 +12,9 @@ use crate::group::{GroupCoordinator, GroupState};
 
 const MAX_BLOCKERS: usize = 5;
 
+const SESSION: &str = "its session timeout";
+const REBALANCE: &str = "its rebalance timeout (max.poll.interval.ms)";
+
 /// Why a group does not come to rest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -21,6 +24,8 @@ pub struct GroupTrouble {
     pub blockers: Vec<Blocker>,
     pub blocker_count: usize,
     pub repetition: Option<Repetition>,
+    /// How often clients have been refused, and the latest of them, if that goes on.
+    pub refusals: Option<String>,
 }
 
 /// A member that a rebalance waits for.
@@ -46,22 +51,23 @@ impl GroupCoordinator {
         let since_ms = self.history.rebalancing_since_ms(group_id);
         let (members, mut blockers) = match self.live.get(group_id) {
             Some(group) => (group.members.len(), self.classic_blockers(group, now).unwrap_or_default()),
-            None => {
-                let group = self.converging_group(group_id)?;
+            None => self.converging_group(group_id).map_or((0, vec![]), |group| {
                 let blockers = since_ms.map(|since_ms| self.lagging_members(group_id, group, since_ms, now));
                 (group.size(), blockers.unwrap_or_default())
-            }
+            }),
         };
         blockers.retain(|blocker| blocker.waited_ms >= min_wait_ms);
         blockers.sort_by_key(|blocker| Reverse(blocker.waited_ms));
         let blocker_count = blockers.len();
         blockers.truncate(MAX_BLOCKERS);
         let repetition = self.history.repetition(group_id, members, now);
-        (blocker_count > 0 || repetition.is_some()).then(|| GroupTrouble {
+        let refusals = self.history.refusals(group_id).and_then(|it| it.describe(min_wait_ms, now.monotonic_ms));
+        (blocker_count > 0 || repetition.is_some() || refusals.is_some()).then(|| GroupTrouble {
             group_id: group_id.to_owned(),
             blockers,
             blocker_count,
             repetition,
+            refusals,
         })
     }
 
@@ -81,11 +87,15 @@ impl GroupCoordinator {
         };
         let waited_ms = u64::try_from(now.wall_clock.value() - group.current_state_timestamp?.value()).unwrap_or(0);
         let left_ms = self.time_left_ms(&timer, now)?;
+        let rebalance = match group.uses_consumer_protocol() {
+            true => "the rebalance timeout (the highest max.poll.interval.ms)",
+            false => "the rebalance timeout",
+        };
         let blocker = |member: &Member| {
             let session_left_ms = self.time_left_ms(&Timer::session(&group.group_id, &member.member_id), now);
             // Clients send three heartbeats or more in each session.
             let silent = session_left_ms.filter(|ms| *ms < left_ms && *ms < Span::of(member.session_timeout_ms).0 / 2);
-            let (timeout, left_ms) = silent.map_or(("rebalance", left_ms), |left_ms| ("session", left_ms));
+            let (timeout, left_ms) = silent.map_or((rebalance, left_ms), |left_ms| (SESSION, left_ms));
             Blocker { member: member.participant(), step, waited_ms, timeout, left_ms }
         };
         Some(awaited.into_iter().map(blocker).collect())
@@ -96,10 +106,10 @@ impl GroupCoordinator {
         let blockers = group.lagging(group_id).into_iter().filter_map(|lagging| {
             let member = group.participant(lagging.member_id)?;
             let (step, timeout, timeout_ms, timer) = match lagging.revocation {
-                Some(timer) => ("give up its old assignment", "rebalance", member.rebalance_timeout_ms, timer),
+                Some(timer) => ("give up its old assignment", REBALANCE, member.rebalance_timeout_ms, timer),
                 None => {
                     let timeout_ms = group.session_timeout_ms(&cluster, group_id, lagging.member_id);
-                    ("fetch its new assignment", "session", timeout_ms, lagging.session)
+                    ("fetch its new assignment", SESSION, timeout_ms, lagging.session)
                 }
             };
             let left_ms = self.time_left_ms(&timer, now)?;
@@ -118,6 +128,6 @@ impl fmt::Display for Blocker {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { member, step, waited_ms, timeout, left_ms } = self;
         let (waited, left) = (Span(*waited_ms), Span(*left_ms));
-        write!(formatter, "{member} has yet to {step}, for {waited} now; its {timeout} timeout ends in {left}")
+        write!(formatter, "{member} has yet to {step}, for {waited} now; {timeout} ends in {left}")
     }
 }

@@ -21,8 +21,8 @@ pub(in crate::group) trait Converging {
 
     fn size(&self) -> usize;
 
-    /// A static member that is away does not count.
-    fn is_settled(&self) -> bool;
+    /// A member without its final assignment, searched from `start` on first. A static member that is away does not count.
+    fn unsettled(&self, start: &str) -> Option<&String>;
 
     fn participant(&self, member_id: &str) -> Option<Participant>;
 
@@ -140,7 +140,7 @@ impl GroupCoordinator {
     pub(in crate::group) fn observe_load(&mut self, now: Now) {
         self.history.loaded_ms = now.monotonic_ms;
         let ids = self.consumers.ids().chain(self.streams.ids()).chain(self.shares.ids());
-        let unsettled = ids.filter(|id| self.converging_group(id).is_some_and(|group| !group.is_settled()));
+        let unsettled = ids.filter(|id| self.converging_group(id).is_some_and(|group| group.unsettled("").is_some()));
         for group_id in Vec::from_iter(unsettled.cloned()) {
             self.history.cause(&group_id, None, Reason::CoordinatorMoved, now);
         }
@@ -155,7 +155,8 @@ impl GroupCoordinator {
         let Some(Observation { group_id, epoch, actors, now }) = self.observation.take() else { return };
         let has_new_epoch = self.converging_group(&group_id).map(Converging::epoch) != epoch;
         for (member, reason) in actors {
-            if !matches!(reason, Reason::Joined | Reason::Replaced) {
+            // A member that leaves may have been waiting itself.
+            if !matches!(reason, Reason::Joined | Reason::Replaced | Reason::Left(_)) {
                 self.history.progress(&group_id, Some(member.clone()), now);
             }
             match reason {
@@ -165,11 +166,12 @@ impl GroupCoordinator {
                 _ => {}
             }
         }
-        if self.history.rebalancing_since_ms(&group_id).is_some()
-            && let Some(group) = self.converging_group(&group_id).filter(|group| group.is_settled())
-        {
-            let (epoch, members) = (group.epoch(), group.size());
-            self.history.finish(&group_id, false, epoch, members, now);
+        let Some(start) = self.history.rebalance_mut(&group_id).map(|it| it.last_unsettled.clone()) else { return };
+        let Some(group) = self.converging_group(&group_id) else { return };
+        let (epoch, members, unsettled) = (group.epoch(), group.size(), group.unsettled(&start).cloned());
+        match (unsettled, self.history.rebalance_mut(&group_id)) {
+            (Some(member_id), Some(rebalance)) => rebalance.last_unsettled = member_id,
+            _ => self.history.finish(&group_id, false, epoch, members, now),
         }
     }
 }

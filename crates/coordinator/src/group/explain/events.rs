@@ -16,6 +16,9 @@ const REFUSED: EventKind = EventKind::warning("group-member-refused", Category::
 /// The longest text of a client that is kept.
 const MAX_TEXT_CHARS: usize = 255;
 
+/// Messages show this much of the end of a member id. The details have all of it.
+const SHOWN_ID_CHARS: usize = 6;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Report {
     /// A cause of a rebalance, or a static member's replacement without one.
@@ -28,11 +31,14 @@ pub(super) enum Report {
         epoch: i32,
         members: usize,
     },
-    Refused {
-        member: Participant,
-        code: ErrorCode,
-        explanation: String,
-    },
+    Refused(Refusal),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Refusal {
+    pub member: Participant,
+    pub code: ErrorCode,
+    pub explanation: String,
 }
 
 /// What is known of a rebalance so far.
@@ -40,11 +46,13 @@ pub(super) enum Report {
 pub(super) struct Rebalance {
     pub began_ms: u64,
     pub first: Cause,
-    /// The later causes, by [`Reason::name`].
-    pub further: BTreeMap<&'static str, usize>,
+    /// All causes, by [`Reason::name`].
+    pub causes: BTreeMap<&'static str, usize>,
     pub last_progress_ms: u64,
     /// The member that ended the longest time without progress, and that time.
     pub slowest: Option<(Participant, u64)>,
+    /// The member last found to be unsettled. The next search starts there, so each member is visited about once.
+    pub last_unsettled: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -168,27 +176,32 @@ impl From<Report> for Event {
                 cause.add_to(Self::new(if is_stall { STALLED } else { CHANGED }, cause.to_string()))
             }
             Report::Rebalanced { rebalance, duration_ms, is_classic, epoch, members } => {
-                let Rebalance { first, further, slowest, .. } = *rebalance;
+                let Rebalance { first, causes, slowest, .. } = *rebalance;
                 let unit = if is_classic { "generation" } else { "epoch" };
                 let noun = if members == 1 { "member" } else { "members" };
+                let causes =
+                    Vec::from_iter(causes.iter().map(|(reason, count)| format!("{count} {reason}"))).join(", ");
+                let duration = Span(duration_ms);
                 let mut message =
-                    format!("rebalanced in {} to {unit} {epoch} with {members} {noun}: {first}", Span(duration_ms));
-                if !further.is_empty() {
-                    let counts = Vec::from_iter(further.iter().map(|(reason, count)| format!("{count} {reason}")));
-                    message += &format!("; then {}", counts.join(", "));
-                }
+                    format!("rebalanced in {duration} to {unit} {epoch} with {members} {noun}; causes: {causes}");
                 if let Some((member, wait_ms)) = &slowest {
-                    message += &format!("; waited longest, {}, for {member}", Span(*wait_ms));
+                    message += &format!("; waited {} for {member}", Span(*wait_ms));
                 }
                 let event = first.add_to(Self::new(REBALANCED, message)).with_detail("duration_ms", duration_ms);
                 let event = event.with_detail(unit, epoch).with_detail("members", members);
                 slowest.iter().fold(event, |event, (member, _)| event.with_detail("waited_for", &member.member_id))
             }
-            Report::Refused { member, code, explanation } => {
-                let message = format!("refused {member} with {code}: {}", explanation.trim_end_matches('.'));
-                member.add_to(Self::new(REFUSED, message)).with_detail("error", code)
+            Report::Refused(refusal) => {
+                let event = Self::new(REFUSED, format!("refused {refusal}"));
+                refusal.member.add_to(event).with_detail("error", refusal.code)
             }
         }
+    }
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{} with {}: {}", self.member, self.code, self.explanation.trim_end_matches('.'))
     }
 }
 
@@ -209,15 +222,23 @@ impl fmt::Display for Cause {
 
 impl fmt::Display for Participant {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let instance_id = self.instance_id.as_deref().unwrap_or_default();
-        let facts = [("instance", instance_id), ("client", &self.client_id), ("host", &self.host)];
-        let known = facts.iter().filter(|(_, value)| !value.is_empty());
-        let known = Vec::from_iter(known.map(|(name, value)| format!("{name} {value}")));
-        match self.member_id.as_str() {
-            "" => formatter.write_str("a new member")?,
-            member_id => write!(formatter, "member {member_id}")?,
+        let mut facts = Vec::from_iter(self.instance_id.iter().map(|id| format!("instance {id}")));
+        let member = match self.member_id.char_indices().nth_back(SHOWN_ID_CHARS - 1) {
+            Some((start, _)) if start > SHOWN_ID_CHARS => {
+                Some(format!("member ...{}", self.member_id.split_at(start).1))
+            }
+            _ => (!self.member_id.is_empty()).then(|| format!("member {}", self.member_id)),
+        };
+        if self.client_id.is_empty() {
+            formatter.write_str(member.as_deref().unwrap_or("a client"))?;
+        } else {
+            write!(formatter, "client {}", self.client_id)?;
+            facts.extend(member);
         }
-        if known.is_empty() { Ok(()) } else { write!(formatter, " ({})", known.join(", ")) }
+        if !self.host.is_empty() {
+            write!(formatter, " at {}", self.host)?;
+        }
+        if facts.is_empty() { Ok(()) } else { write!(formatter, " ({})", facts.join(", ")) }
     }
 }
 
@@ -240,7 +261,8 @@ impl fmt::Display for Reason {
                 write!(formatter, "sent no heartbeat within its session timeout of {}", Span::of(*timeout_ms))
             }
             Self::RebalanceTimeout { step, timeout_ms } => {
-                write!(formatter, "did not {step} within the rebalance timeout of {}", Span::of(*timeout_ms))
+                let timeout = Span::of(*timeout_ms);
+                write!(formatter, "did not {step} within the rebalance timeout of {timeout} (max.poll.interval.ms in a consumer)")
             }
             Self::Resubscribed => formatter.write_str("changed its subscription"),
             Self::Rejoined(None) => formatter.write_str(

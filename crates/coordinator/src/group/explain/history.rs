@@ -6,7 +6,8 @@ use std::fmt;
 use vltava_types::ErrorCode;
 use vltava_types::event::Event;
 
-use super::events::{Cause, Participant, Reason, Rebalance, Report, Span, shortened};
+use super::events::{Cause, Participant, Reason, Rebalance, Refusal, Report, Span, shortened};
+use super::refusals::Refusals;
 use crate::core::Now;
 
 const MINUTE_MS: u64 = 60_000;
@@ -30,8 +31,8 @@ const QUIET_MS: u64 = 15 * MINUTE_MS;
 const REPEATED_TIMEOUTS: usize = 5;
 const REPEATED_CHANGES: usize = 20;
 
-/// A shorter wait says nothing about a member.
-const NOTABLE_WAIT_MS: u64 = 100;
+/// A shorter wait says nothing about a member: it learns of a rebalance only with its next heartbeat.
+const NOTABLE_WAIT_MS: u64 = 10_000;
 
 #[derive(Default)]
 pub(in crate::group) struct History {
@@ -49,6 +50,9 @@ struct Past {
     rebalance: Option<Rebalance>,
     /// The most recently active comes last.
     clients: VecDeque<Client>,
+    /// The latest static members whose instance ids others have taken.
+    displaced: VecDeque<Participant>,
+    refusals: Option<Refusals>,
     /// The events since `reported_since_ms`, by reason.
     reported: BTreeMap<&'static str, usize>,
     reported_since_ms: u64,
@@ -77,13 +81,16 @@ impl History {
     /// Records a cause, and begins a rebalance unless one is in progress.
     pub fn cause(&mut self, group_id: &str, member: Option<Participant>, reason: Reason, now: Now) {
         let cause = self.change(group_id, Cause { member, reason }, now);
-        match &mut self.past(group_id, now).rebalance {
-            Some(rebalance) => *rebalance.further.entry(cause.reason.name()).or_default() += 1,
-            none => {
-                let (began_ms, further) = (now.monotonic_ms, BTreeMap::new());
-                *none = Some(Rebalance { began_ms, first: cause, further, last_progress_ms: began_ms, slowest: None });
-            }
-        }
+        let reason = cause.reason.name();
+        let rebalance = self.past(group_id, now).rebalance.get_or_insert_with(|| Rebalance {
+            began_ms: now.monotonic_ms,
+            first: cause,
+            causes: BTreeMap::new(),
+            last_progress_ms: now.monotonic_ms,
+            slowest: None,
+            last_unsettled: String::new(),
+        });
+        *rebalance.causes.entry(reason).or_default() += 1;
     }
 
     /// A static member has taken the place of another without a rebalance.
@@ -91,13 +98,33 @@ impl History {
         self.change(group_id, Cause { member: Some(member), reason: Reason::Replaced }, now);
     }
 
+    /// Remembers a static member that is about to be fenced. Its heartbeats will not name its client.
+    pub fn displaced(&mut self, group_id: &str, member: Participant, now: Now) {
+        let displaced = &mut self.past(group_id, now).displaced;
+        displaced.push_front(member);
+        displaced.truncate(MAX_CLIENTS_PER_GROUP);
+    }
+
     pub fn refused(&mut self, group_id: &str, member: Participant, code: ErrorCode, explanation: &str, now: Now) {
-        self.report(group_id, "refused", Report::Refused { member, code, explanation: shortened(explanation) }, now);
+        let past = self.past(group_id, now);
+        let member = past.displaced.iter().find(|it| it.member_id == member.member_id).cloned().unwrap_or(member);
+        let refusal = Refusal { member, code, explanation: shortened(explanation) };
+        if Refusals::add(&mut past.refusals, &refusal, now.monotonic_ms) {
+            self.push(group_id, Report::Refused(refusal));
+        }
+    }
+
+    pub(super) fn refusals(&self, group_id: &str) -> Option<&Refusals> {
+        self.groups.get(group_id)?.refusals.as_ref()
+    }
+
+    pub(super) fn rebalance_mut(&mut self, group_id: &str) -> Option<&mut Rebalance> {
+        self.groups.get_mut(group_id)?.rebalance.as_mut()
     }
 
     /// The rebalance in progress has got further, through `member` or through a timer.
     pub fn progress(&mut self, group_id: &str, member: Option<Participant>, now: Now) {
-        let Some(rebalance) = self.groups.get_mut(group_id).and_then(|past| past.rebalance.as_mut()) else { return };
+        let Some(rebalance) = self.rebalance_mut(group_id) else { return };
         let wait_ms = now.monotonic_ms.saturating_sub(rebalance.last_progress_ms);
         rebalance.last_progress_ms = now.monotonic_ms;
         if let Some(member) = member

@@ -4,11 +4,59 @@ use vltava_protocol::messages::JoinGroupRequest;
 use vltava_types::ErrorCode;
 
 use super::Participant;
+use super::events::{Refusal, Span};
 use crate::core::{Now, Token};
+use crate::group::classic::CONSUMER_PROTOCOL_TYPE;
 use crate::group::{Caller, Decision, GroupCompletion, GroupCoordinator, GroupResponse};
 use crate::records::MAX_STRING_LENGTH;
 
 const FENCED: &str = "another process has taken its group.instance.id";
+
+/// A pause this long ends a series of refusals.
+const PAUSE_MS: u64 = 60_000;
+
+/// A series gives events for this many clients, and again after the interval.
+const REPORTED_CLIENTS: usize = 3;
+const REPORT_INTERVAL_MS: u64 = 15 * 60_000;
+
+/// Fewer refusals are no retries.
+const MIN_REPEATED: usize = 3;
+
+/// One group's latest series of refusals.
+pub(super) struct Refusals {
+    latest: Refusal,
+    count: usize,
+    first_ms: u64,
+    last_ms: u64,
+    /// Those with an event, and its time.
+    reported: Vec<(Refusal, u64)>,
+}
+
+impl Refusals {
+    /// Returns whether the refusal deserves an event.
+    pub fn add(series: &mut Option<Self>, refusal: &Refusal, now_ms: u64) -> bool {
+        let earlier = series.take().filter(|series| now_ms < series.last_ms + PAUSE_MS);
+        let (count, first_ms, mut reported) =
+            earlier.map_or((0, now_ms, vec![]), |it| (it.count, it.first_ms, it.reported));
+        reported.retain(|(_, at_ms)| now_ms < at_ms + REPORT_INTERVAL_MS);
+        let is_known =
+            reported.iter().any(|(it, _)| it.code == refusal.code && it.member.is_same_client(&refusal.member));
+        let is_new = !is_known && reported.len() < REPORTED_CLIENTS;
+        if is_new {
+            reported.push((refusal.clone(), now_ms));
+        }
+        *series = Some(Self { latest: refusal.clone(), count: count + 1, first_ms, last_ms: now_ms, reported });
+        is_new
+    }
+
+    /// A clause about the series, if it goes on and has lasted `min_ms`.
+    pub fn describe(&self, min_ms: u64, now_ms: u64) -> Option<String> {
+        let Self { latest, count, first_ms, last_ms, .. } = self;
+        let (lasted, ago) = (Span(last_ms.saturating_sub(*first_ms)), Span(now_ms.saturating_sub(*last_ms)));
+        (*count >= MIN_REPEATED && lasted.0 >= min_ms && ago.0 < PAUSE_MS)
+            .then(|| format!("{count} times in {lasted}, last {ago} ago: {latest}"))
+    }
+}
 
 impl GroupCoordinator {
     /// `decision` has the response to the request, unless that waits for the rebalance.
@@ -61,15 +109,22 @@ impl GroupCoordinator {
     fn protocol_mismatch(&self, request: &JoinGroupRequest) -> String {
         let offered =
             Vec::from_iter(request.protocols.iter().take(10).map(|protocol| protocol.name.as_str())).join(", ");
-        let used = match self.live.get(request.group_id.as_str()).filter(|group| !group.members.is_empty()) {
-            Some(group) => {
-                format!("{} with {}", group.protocol_type.as_deref().unwrap_or_default(), group.select_protocol())
+        let protocol_type = request.protocol_type.as_str();
+        let group = self.live.get(request.group_id.as_str());
+        // An election among the members' protocols would visit them all, for each retry of each client.
+        let used = group.and_then(|group| {
+            let (first, _) = group.members.values().next()?.protocols.first()?;
+            Some((group.protocol_type.as_deref()?, group.protocol_name.as_ref().unwrap_or(first)))
+        });
+        match used {
+            Some((used, _)) if used != protocol_type => {
+                format!("its protocol type is {protocol_type}, but the group's is {used}")
             }
-            None => "another protocol".to_owned(),
-        };
-        format!(
-            "it offers {} with the assignors [{offered}], but the group uses {used}",
-            request.protocol_type.as_str()
-        )
+            Some((CONSUMER_PROTOCOL_TYPE, used)) => {
+                format!("its partition.assignment.strategy is {offered}, but the group uses {used}")
+            }
+            Some((_, used)) => format!("its protocol is {offered}, but the group uses {used}"),
+            None => format!("the group does not support its protocol type {protocol_type}, or its assignors {offered}"),
+        }
     }
 }

@@ -25,9 +25,11 @@ impl World {
         let mut lines = std::mem::take(&mut self.events);
         for trouble in troubles {
             lines.extend(trouble.blockers.iter().map(|blocker| format!("now: {blocker}")));
+            lines.extend(trouble.refusals.map(|refusals| format!("refusing: {refusals}")));
             lines.extend(trouble.repetition.map(|repetition| format!("again: {repetition}")));
         }
-        expected.assert_eq(&lines.iter().map(|line| line.replace(ZERO, "") + "\n").collect::<String>());
+        expected
+            .assert_eq(&lines.iter().map(|line| line.replace(" (member ...000000)", "") + "\n").collect::<String>());
     }
 
     /// As a worker of Kafka Connect, whose metadata the coordinator cannot read.
@@ -95,20 +97,20 @@ fn a_classic_member_that_does_not_rejoin_blocks_the_others() {
         make!(HeartbeatRequest { group_id: "g".into(), member_id: format!("a{ZERO}").into(), generation_id: 1 });
     world.send(|_, token| ServiceEvent::Classic(GroupEvent::Heartbeat { token, request }));
     world.check_story(expect![[r#"
-        member a (client a, host h) joined
-        rebalanced in 0 s to generation 1 with 1 member: member a (client a, host h) joined
-        member b (client b, host h) joined
-        !refused a new member (client c, host h) with INCONSISTENT_GROUP_PROTOCOL: it offers connect with the assignors [other], but the group uses connect with p
-        now: member a (client a, host h) has yet to rejoin, for 20 s now; its rebalance timeout ends in 40 s
+        client a at h joined
+        rebalanced in 0 s to generation 1 with 1 member; causes: 1 joined
+        client b at h joined
+        !refused client c at h with INCONSISTENT_GROUP_PROTOCOL: its protocol is other, but the group uses p
+        now: client a at h has yet to rejoin, for 20 s now; the rebalance timeout ends in 40 s
     "#]]);
     world.advance(40_000);
     world.classic_sync("b", 2);
     world.classic_leave("b", Some("consumer poll timeout has expired."));
     world.check_story(expect![[r#"
-        !member a (client a, host h) did not rejoin within the rebalance timeout of 60 s
-        rebalanced in 60 s to generation 2 with 1 member: member b (client b, host h) joined; then 1 rebalance-timeout; waited longest, 60 s, for member a (client a, host h)
-        !member b (client b, host h) left because it exceeded its max.poll.interval.ms of 60000
-        rebalanced in 0 s to generation 3 with 0 members: member b (client b, host h) left because it exceeded its max.poll.interval.ms of 60000
+        !client a at h did not rejoin within the rebalance timeout of 60 s (max.poll.interval.ms in a consumer)
+        rebalanced in 60 s to generation 2 with 1 member; causes: 1 joined, 1 rebalance-timeout; waited 60 s for client a at h
+        !client b at h left because it exceeded its max.poll.interval.ms of 60000
+        rebalanced in 0 s to generation 3 with 0 members; causes: 1 poll-timeout
     "#]]);
 }
 
@@ -121,9 +123,9 @@ fn a_consumer_that_does_not_revoke_blocks_the_others() {
     world.advance(10_000);
     world.check_story(expect![[r#"
         member a joined
-        rebalanced in 0 s to epoch 2 with 1 member: member a joined
+        rebalanced in 0 s to epoch 2 with 1 member; causes: 1 joined
         member b joined
-        now: member a has yet to give up its old assignment, for 10 s now; its rebalance timeout ends in 20 s
+        now: member a has yet to give up its old assignment, for 10 s now; its rebalance timeout (max.poll.interval.ms) ends in 20 s
     "#]]);
     world.advance(20_000);
     world.consumer_beat("b", 3, Some("t"));
@@ -131,12 +133,12 @@ fn a_consumer_that_does_not_revoke_blocks_the_others() {
     world.consumer_beat("b", 4, Some("t"));
     world.consumer_beat("b", 5, Some("u"));
     world.check_story(expect![[r#"
-        !member a did not give up its old assignment within the rebalance timeout of 30 s
-        rebalanced in 30 s to epoch 4 with 1 member: member b joined; then 1 rebalance-timeout; waited longest, 30 s, for member a
+        !member a did not give up its old assignment within the rebalance timeout of 30 s (max.poll.interval.ms in a consumer)
+        rebalanced in 30 s to epoch 4 with 1 member; causes: 1 joined, 1 rebalance-timeout; waited 30 s for member a
         topic metadata or settings of the assignment changed
-        rebalanced in 0 s to epoch 5 with 1 member: topic metadata or settings of the assignment changed
+        rebalanced in 0 s to epoch 5 with 1 member; causes: 1 topics-changed
         member b changed its subscription
-        rebalanced in 0 s to epoch 6 with 1 member: member b changed its subscription
+        rebalanced in 0 s to epoch 6 with 1 member; causes: 1 subscription-changed
     "#]]);
 }
 
@@ -148,17 +150,17 @@ fn a_share_member_expires() {
     world.share_beat("b", 0);
     world.advance(5_000);
     world.check_story(expect![[r#"
-        member a (client a, host h) joined
-        rebalanced in 0 s to epoch 2 with 1 member: member a (client a, host h) joined
-        member b (client b, host h) joined
-        now: member a (client a, host h) has yet to fetch its new assignment, for 5 s now; its session timeout ends in 35 s
+        client a at h (member a) joined
+        rebalanced in 0 s to epoch 2 with 1 member; causes: 1 joined
+        client b at h (member b) joined
+        now: client a at h (member a) has yet to fetch its new assignment, for 5 s now; its session timeout ends in 35 s
     "#]]);
     world.advance(35_000);
     world.share_beat("b", -1);
     world.check_story(expect![[r#"
-        member a (client a, host h) sent no heartbeat within its session timeout of 45 s
-        member b (client b, host h) left
-        rebalanced in 40 s to epoch 5 with 0 members: member b (client b, host h) joined; then 1 left, 1 session-timeout; waited longest, 40 s, for member a (client a, host h)
+        client a at h (member a) sent no heartbeat within its session timeout of 45 s
+        client b at h (member b) left
+        rebalanced in 40 s to epoch 5 with 0 members; causes: 1 joined, 1 left, 1 session-timeout; waited 40 s for client a at h (member a)
     "#]]);
 }
 
@@ -182,10 +184,10 @@ fn a_thousand_members_give_a_few_lines() {
     world.classic_join("a", true, "p");
     world.classic_sync("a", 2);
     world.check_story(expect![[r#"
-        member a (client a, host h) joined
-        member m0 (client m0, host h) joined
-        member m1 (client m1, host h) joined
-        rebalanced in 0 s to generation 2 with 1001 members: member a (client a, host h) joined; then 1000 joined
+        client a at h joined
+        client m0 at h joined
+        client m1 at h joined
+        rebalanced in 0 s to generation 2 with 1001 members; causes: 1001 joined
     "#]]);
 }
 
@@ -211,8 +213,44 @@ fn only_a_client_that_disturbs_its_group_again_and_again_is_reported() {
     story(["console"; 7], 10_000).check_story(expect![""]);
     let mut slow = story(["slow"; 7], 62_000);
     slow.check_story(expect![[r#"
-        again: one client has disturbed it 7 times in 372 s, mostly like this: member slow (client slow, host h) joined 0 s after it had left: it has restarted, or exceeded its max.poll.interval.ms of 60000
+        again: one client has disturbed it 7 times in 372 s, mostly like this: client slow at h joined 0 s after it had left: it has restarted, or exceeded its max.poll.interval.ms of 60000
     "#]]);
     slow.advance(15 * 60_000);
     slow.check_story(expect![""]);
+}
+
+#[test]
+fn a_client_that_is_refused_again_and_again_gives_one_event_and_is_reported_while_it_lasts() {
+    let mut world = world();
+    world.classic_join("a", false, "p");
+    world.classic_sync("a", 1);
+    world.events.clear();
+    for _ in 0..10 {
+        world.classic_join("b", false, "other");
+        world.advance(2_000);
+    }
+    world.check_story(expect![[r#"
+        !refused client b at h with INCONSISTENT_GROUP_PROTOCOL: its protocol is other, but the group uses p
+        refusing: 10 times in 18 s, last 2 s ago: client b at h with INCONSISTENT_GROUP_PROTOCOL: its protocol is other, but the group uses p
+    "#]]);
+    world.classic_leave("a", None);
+    world.advance(60_000);
+    world.events.clear();
+    world.check_story(expect![""]);
+}
+
+#[test]
+fn a_member_that_gives_up_waiting_is_not_blamed() {
+    let mut world = world();
+    world.classic_join("a", false, "p");
+    world.classic_sync("a", 1);
+    world.classic_join("b", false, "p");
+    world.advance(20_000);
+    world.classic_leave("b", None);
+    world.classic_join("a", true, "p");
+    world.events.clear();
+    world.classic_sync("a", 2);
+    world.check_story(expect![[r#"
+        rebalanced in 20 s to generation 2 with 1 member; causes: 1 joined, 1 left; waited 20 s for client a at h
+    "#]]);
 }

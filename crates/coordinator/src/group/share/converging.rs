@@ -25,8 +25,9 @@ impl Converging for ShareGroup {
         self.members.len()
     }
 
-    fn is_settled(&self) -> bool {
-        self.members.values().all(|member| member.assignment.epoch == self.metadata.epoch)
+    fn unsettled(&self, start: &str) -> Option<&String> {
+        let mut members = self.members.range(start.to_owned()..).chain(self.members.range(..start.to_owned()));
+        members.find(|(_, member)| member.assignment.epoch != self.metadata.epoch).map(|(member_id, _)| member_id)
     }
 
     fn participant(&self, member_id: &str) -> Option<Participant> {

@@ -9,16 +9,16 @@ fn a_member_that_keeps_its_tasks_blocks_the_others() {
     a.beat(&mut world);
     b.beat(&mut world);
     a.beat(&mut world);
-    world.advance(7_000);
+    world.advance(12_000);
     world.check_story(expect![[r#"
         member a joined
-        rebalanced in 0 s to epoch 2 with 1 member: member a joined
+        rebalanced in 0 s to epoch 2 with 1 member; causes: 1 joined
         member b joined
-        now: member a has yet to give up its old assignment, for 7 s now; its rebalance timeout ends in 53 s
+        now: member a has yet to give up its old assignment, for 12 s now; its rebalance timeout (max.poll.interval.ms) ends in 48 s
     "#]]);
     a.beat(&mut world);
     b.beat(&mut world);
     world.check_story(expect![[r#"
-        rebalanced in 7 s to epoch 3 with 2 members: member b joined; waited longest, 7 s, for member a
+        rebalanced in 12 s to epoch 3 with 2 members; causes: 1 joined; waited 12 s for member a
     "#]]);
 }
