@@ -53,13 +53,13 @@ pub struct Client {
     pub software: Option<String>,
     pub connections: u64,
     pub total: Counts<u64>,
-    /// Over the last 10 to 20 seconds.
+    /// Over the last 10 to 20 seconds, or since the burst for which a quota still delays it.
     pub per_second: Counts<f64>,
     /// In and out together.
     pub peak_bytes_per_second: f64,
     pub peak_requests_per_second: f64,
-    /// When the client was noisiest.
-    pub peak_at_ms: i64,
+    /// When the client had the most bytes, if it has had any.
+    pub peak_at_ms: Option<i64>,
     pub last_seen_ms: i64,
     /// By name, for all topics.
     pub errors: BTreeMap<String, u64>,
@@ -131,10 +131,24 @@ impl Counts<u64> {
 }
 
 impl Client {
-    /// Orders the noisiest first: by the present rates, and then by the totals.
+    /// Whether it is Vltava's command line or console, and has moved no records.
+    #[must_use]
+    pub fn is_own_tool(&self) -> bool {
+        matches!(self.client_id.as_str(), "vltava" | "vltava-console")
+            && self.total.bytes_in + self.total.bytes_out == 0
+    }
+
+    /// Orders the noisiest first: by the present rates, and then by the totals. The reader's own tools come last.
     #[must_use]
     pub fn by_noise(&self, other: &Self) -> std::cmp::Ordering {
+        let by_rates = other.per_second.noise().total_cmp(&self.per_second.noise());
+        self.is_own_tool().cmp(&other.is_own_tool()).then(by_rates).then_with(|| self.by_total_noise(other))
+    }
+
+    /// As [`Self::by_noise`], by the totals only.
+    #[must_use]
+    pub fn by_total_noise(&self, other: &Self) -> std::cmp::Ordering {
         let total = |client: &Self| client.total.per(1.0).noise();
-        other.per_second.noise().total_cmp(&self.per_second.noise()).then_with(|| total(other).total_cmp(&total(self)))
+        self.is_own_tool().cmp(&other.is_own_tool()).then(total(other).total_cmp(&total(self)))
     }
 }

@@ -14,6 +14,9 @@ use crate::rpc::{Failure, LOCAL_TIMEOUT, VERSION};
 /// The most clients that get a note of their own.
 const MAX_NOTED: usize = 5;
 
+/// A client that left longer ago gets no note that it has only bootstrapped.
+const RECENT_MS: i64 = 600_000;
+
 /// The clients of a cluster.
 #[derive(Debug, Default)]
 pub struct Clients {
@@ -41,17 +44,28 @@ pub async fn list(admin: &mut Admin, topic: Option<String>) -> Result<Clients, F
         }
     });
     let mut answers = BTreeMap::from_iter(join_all(Vec::from_iter(calls)).await);
-    if answers.values().any(|answer| answer.as_ref().is_err_and(|failure| failure.is_retriable))
+    let has_reached_all = !answers.values().any(is_unreached);
+    if !has_reached_all
         && let Ok(Ok(response)) = timeout(LOCAL_TIMEOUT, admin.client().call_any(VERSION, request)).await
         && let Ok(Ok(report)) = CLIENTS.decode::<Result<Report, Failure>>(&response.unknown_tagged_fields)
     {
         answers.insert(report.node_id, Ok(report));
     }
-    merge(answers)
+    merge_reports(answers, has_reached_all)
 }
 
 /// Fails if no broker has a report.
 pub fn merge(answers: BTreeMap<i32, Result<Report, Failure>>) -> Result<Clients, Failure> {
+    let has_reached_all = !answers.values().any(is_unreached);
+    merge_reports(answers, has_reached_all)
+}
+
+fn is_unreached(answer: &Result<Report, Failure>) -> bool {
+    answer.as_ref().is_err_and(|failure| failure.is_retriable)
+}
+
+/// `has_reached_all` says that every broker has answered at its advertised address.
+fn merge_reports(answers: BTreeMap<i32, Result<Report, Failure>>, has_reached_all: bool) -> Result<Clients, Failure> {
     let (mut reports, mut failures) = (vec![], BTreeMap::<String, Vec<i32>>::new());
     for (broker, answer) in answers {
         match answer {
@@ -76,7 +90,7 @@ pub fn merge(answers: BTreeMap<i32, Result<Report, Failure>>) -> Result<Clients,
     }
     let mut clients = Vec::from_iter(merged.into_values());
     clients.sort_by(Client::by_noise);
-    notes.extend(client_notes(&clients));
+    notes.extend(client_notes(&clients, has_reached_all));
     Ok(Clients { clients, notes, gaps })
 }
 
@@ -124,17 +138,24 @@ fn limit_notes(reports: &[Report]) -> Vec<String> {
     notes
 }
 
-fn client_notes(clients: &[Client]) -> Vec<String> {
+fn client_notes(clients: &[Client], has_reached_all: bool) -> Vec<String> {
     let name = |client: &Client| format!("\"{}\" at {}", client.client_id, client.address);
     let folded = Vec::from_iter(clients.iter().filter(|client| client.folded_ids > 0));
     let folded = (!folded.is_empty()).then(|| {
         let rows = folded.iter().map(|client| format!("{} ({} ids)", name(client), client.folded_ids));
         format!("many client ids are summed up as {}", some_of(rows))
     });
-    let working = clients.iter().filter(|client| client.total.bytes_in > 0 || client.total.bytes_out > 0);
+    let is_asking = |client: &Client| has_reached_all && client.is_own_tool() && client.connections > 0;
+    let working = clients.iter().filter(|it| it.total.bytes_in > 0 || it.total.bytes_out > 0 || is_asking(it));
     let reached = BTreeSet::from_iter(working.flat_map(|it| it.advertised.iter().map(|to| (&it.address, to))));
     let is_reached = |it: &Client| it.advertised.iter().any(|to| reached.contains(&(&it.address, to)));
-    let mut stranded = clients.iter().filter(|it| it.has_looked_up && !it.is_past_bootstrap && !is_reached(it));
+    let now_ms = clients.iter().map(|client| client.last_seen_ms).max().unwrap_or(0);
+    let is_recent = |it: &Client| it.connections > 0 || now_ms.saturating_sub(it.last_seen_ms) < RECENT_MS;
+    // A probe has no name, and an error is a better explanation.
+    let is_suspect = |it: &Client| !it.client_id.is_empty() && !it.is_own_tool() && it.errors.is_empty();
+    let mut stranded = clients
+        .iter()
+        .filter(|it| it.has_looked_up && !it.is_past_bootstrap && is_suspect(it) && is_recent(it) && !is_reached(it));
     let mut notes = Vec::from_iter(folded.into_iter().chain(stranded.by_ref().take(MAX_NOTED).map(|client| {
         format!(
             "client {} has only bootstrapped. If it should write or read a topic that exists, it probably cannot reach \

@@ -56,6 +56,8 @@ pub(crate) struct Meter<'a> {
     delay_ms: AtomicU32,
     /// Where the request counts for `vltava clients`.
     tally: Option<&'a Arc<Tally>>,
+    /// Whether the response must be shorter than 64 KiB, because the start of its length is sent already.
+    pub is_answered_early: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -112,6 +114,7 @@ impl Quotas {
             mutation: may_mutate.then(|| charged(QuotaKey::ControllerMutationRate)).flatten(),
             delay_ms: AtomicU32::new(0),
             tally: None,
+            is_answered_early: false,
         }
     }
 }
@@ -206,7 +209,7 @@ impl<'a> Meter<'a> {
 
     fn throttle(&self, charged: Charged<'_>, delay: Duration) {
         if delay.as_millis() > 0 {
-            self.raise_delay(delay);
+            self.raise_delay(charged, delay);
             charged.count(delay);
         }
     }
@@ -214,11 +217,14 @@ impl<'a> Meter<'a> {
     /// As [`Self::throttle`], for the entries of one request, whose delays do not add up.
     fn extend_delay(&self, charged: Charged<'_>, delay: Duration) {
         let before = self.delay();
-        self.raise_delay(delay);
+        self.raise_delay(charged, delay);
         charged.count(self.delay().saturating_sub(before));
     }
 
-    fn raise_delay(&self, delay: Duration) {
+    fn raise_delay(&self, charged: Charged<'_>, delay: Duration) {
+        if let Some(tally) = self.tally().filter(|_| delay > self.delay()) {
+            tally.on_exceeded(charged.key.name());
+        }
         let delay_ms = u32::try_from(delay.as_millis()).expect("a delay is at most MAX_DELAY");
         self.delay_ms.fetch_max(delay_ms, Ordering::Relaxed);
     }

@@ -1,5 +1,6 @@
 """`vltava clients` names who uses the cluster, and the doctor names the clients that are in trouble."""
 
+import contextlib
 import json
 import re
 import socket
@@ -8,17 +9,18 @@ import time
 import uuid
 
 import pytest
-from confluent_kafka import Producer
+from confluent_kafka import KafkaException, Producer
 
 from harness import wire
 from harness.commands import run_vltava, vltava
-from harness.doctor import ANY_FAULT, wait_cleared, wait_named
+from harness.doctor import ANY_FAULT, findings, wait_cleared, wait_named
 from harness.processes import Cluster, running, wait_for
 from harness.quotas import set_quota
 from harness.secure import SecureCluster
 from harness.topics import consume, create_topic, produce
 
 INIT_PRODUCER_ID = 22
+INVALID_RECORD = 87
 RETRYING = {"reconnect.backoff.max.ms": 500, "log_level": 0}
 
 
@@ -50,7 +52,9 @@ def test_writers_and_readers_of_a_topic_stay_listed_after_they_have_gone(single)
     assert (noisy["total"]["records_in"], noisy["total"]["new_producer_ids"]) == (8, 1)
     assert noisy["software"].startswith("confluent-kafka-python ") and noisy["peak_bytes_per_second"] > 0
     assert (reader["writes"], reader["reads"], reader["total"]["bytes_out"] > 800_000) == ([], ["orders"], True)
-    assert quiet in vltava(single, "clients")
+    tables = vltava(single, "clients")
+    assert quiet in tables and max(map(len, tables.splitlines())) <= 140, tables
+    assert list(clients(single))[-1] == "vltava" and clients(single)["vltava"]["peak_at_ms"] is None
     missing = run_vltava("clients", "--topic", "missing", "--bootstrap-server", single.bootstrap, code=1)
     assert 'topic "missing" does not exist' in missing.stderr
 
@@ -63,6 +67,30 @@ def test_random_client_ids_are_summed_up_with_their_errors(single):
     row = clients(single)["job-*"]
     assert (row["total"]["new_connections"], row["errors"]) == (100, {"UNKNOWN_TOPIC_OR_PARTITION": 100})
     assert '"job-*" at 127.0.0.9 (100 ids)' in run_vltava("clients", "--bootstrap-server", single.bootstrap).stderr
+
+
+def test_a_tool_that_only_looks_up_a_topic_is_not_said_to_be_lost(single):
+    create_topic(single, "watched")
+    with wire.Connection(single.broker(1).port, source="127.0.0.8", client_id="") as probe:
+        wire.metadata(probe, ["watched"])
+        assert "only bootstrapped" not in run_vltava("clients", "--bootstrap-server", single.bootstrap).stderr
+
+
+@pytest.mark.long
+def test_a_throttled_producer_gets_a_response_for_thousands_of_invalid_records(single):
+    """Closing its connection instead would make it send the request's valid batches again."""
+    create_topic(single, "keyed", 30, cleanup_policy="compact")
+    with single.broker(1).connect() as admin:
+        set_quota(admin, {"client-id": "keyless"}, "producer_byte_rate", 10_000)
+    with wire.Connection(single.broker(1).port, 60, client_id="keyless") as connection:
+        assert wire.produce(connection, "keyed", 0, wire.record_batch([b"x" * 22_000], b"key"))[0] == "NONE"
+        batch = wire.record_batch([b""] * 100)
+        partitions = b"".join(struct.pack(">ii", index, len(batch)) + batch for index in range(30))
+        body = struct.pack(">hhii", -1, 1, 10_000, 1) + wire.string("keyed") + struct.pack(">i", 30) + partitions
+        # Version 8 has the errors of single records.
+        reader = connection.call(wire.PRODUCE, 8, body)
+        reader.int32(), reader.string(), reader.int32(), reader.int32()
+        assert reader.int16() == INVALID_RECORD
 
 
 @pytest.mark.parametrize("acks, has_gone, stored", [
@@ -117,6 +145,8 @@ def test_a_client_that_cannot_reach_the_advertised_address_is_named(new_cluster)
         note = f'"lost" at 127.0.0.1 has only bootstrapped.*cannot reach {advertised}'
         command = ("clients", "--bootstrap-server", broker.address)
         wait_for("the note", lambda: re.search(note, run_vltava(*command, code=None).stderr), 60, 0.5)
+        found = run_vltava("doctor", "--bootstrap-server", broker.address, code=1).stdout
+        assert f"It runs, and answers at {broker.address}" in found and "--timeout" not in found, found
         producer.purge()
 
 
@@ -133,22 +163,29 @@ def test_a_user_sees_only_its_own_clients_and_failing_clients_reach_the_doctor(t
 
         common = {"bootstrap.servers": cluster.bootstrap, **RETRYING}
         wrong = cluster.access("alice").librdkafka() | {"sasl.password": "wrong-secret"}
-        failing = [Producer(common | wrong), Producer(common)]
+        denied = Producer(common | cluster.access("bob").librdkafka() | {"client.id": "pricing"})
+        failing = [Producer(common | wrong | {"client.id": "auditor"}), Producer(common), denied]
         for producer in failing:
             producer.produce("secret", b"x")
+        expected = ['"auditor" of user "alice" at 127.0.0.1 keeps failing to log in', "does not speak TLS",
+                    '"pricing" of user "bob" at 127.0.0.1 keeps being denied by ACLs (topic secret): DESCRIBE']
 
         def named():
-            found = vltava(cluster, "doctor", *admin, code=None)
-            assert "wrong-secret" not in found
-            return 'user "alice" at 127.0.0.1 keeps failing to log in' in found and "does not speak TLS" in found
+            with contextlib.suppress(KafkaException):
+                denied.list_topics("secret", 10)
+            rows = json.loads(vltava(cluster, "doctor", "--output", "json", *admin, code=None))
+            assert "wrong-secret" not in str(rows)
+            return all(any(text in row["problem"] and row["severity"] == "note" for row in rows) for text in expected)
 
-        wait_for("both findings", named, 90, 2)
+        wait_for("three notes", named, 90, 2)
+        assert "No problem found. " not in vltava(cluster, "doctor", *admin, code=None)
+        assert list(clients(cluster, *admin)["auditor"]["errors"]) == ["SASL_AUTHENTICATION_FAILED"]
         for producer in failing:
             producer.purge()
 
 
 @pytest.mark.long
-def test_the_doctor_names_repeated_failures_and_no_single_one(make_cluster):
+def test_the_doctor_notes_repeated_failures_and_no_single_one(make_cluster):
     cluster = make_cluster(1, auto_create_topics_enable="false")
     create_topic(cluster, "small", max_message_bytes="1000")
     tls = Producer({"bootstrap.servers": cluster.bootstrap, "security.protocol": "SSL", **RETRYING})
@@ -156,7 +193,7 @@ def test_the_doctor_names_repeated_failures_and_no_single_one(make_cluster):
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "client.id": "app"})
     with wire.Connection(cluster.broker(1).port, client_id="typo") as connection:
         wire.metadata(connection, ["smal"])
-        wait_cleared(cluster, ANY_FAULT + ".*typo")
+        wait_cleared(cluster, "typo")
         for _ in range(32):
             producer.produce("small", b"x" * 2000)
             producer.flush(30)
@@ -164,8 +201,10 @@ def test_the_doctor_names_repeated_failures_and_no_single_one(make_cluster):
             for _ in range(20):
                 connection.call(INIT_PRODUCER_ID, 0, struct.pack(">hi", -1, 0))
             time.sleep(1)
-    wait_named(cluster, r'"app" .*rejected \(topic small\): MESSAGE_TOO_LARGE', r'"typo" .*not exist \(topic smal\)',
-               "starting TLS handshakes: listener PLAINTEXT", '"typo" .*keeps creating producers')
+    wait_named(cluster, r'"app" .*rejected \(topic small\): MESSAGE_TOO_LARGE.* 1000$',
+               r'"typo" .*not exist \(topic smal\)', "starting TLS handshakes: listener PLAINTEXT",
+               '"typo" .*keeps creating producers')
+    assert [line for line in findings(cluster.bootstrap) if re.search(ANY_FAULT, line) and "has seen" in line] == []
     wait_for("the event", lambda: "client-records-rejected" in vltava(cluster, "events"))
     tls.purge()
     create_topic(cluster, "smal")

@@ -78,14 +78,28 @@ pub async fn begin(
         Ok(Acks::Leader | Acks::All) | Err(_) => {
             let acks = acks.unwrap_or(Acks::None);
             let Header { api, version, correlation_id, .. } = *header;
-            let throttle_time_ms = meter.throttle_time_ms();
+            let (throttle_time_ms, is_answered_early) = (meter.throttle_time_ms(), meter.is_answered_early);
             Ok(Answer::Later(Box::pin(async move {
                 let mut response = pending.finish(acks).await;
                 pending.broker.replicas.on_produced(appended_at.elapsed());
                 response.throttle_time_ms = throttle_time_ms;
+                let encoded = frame::encode_response(api, version, correlation_id, &response)?;
+                if !is_answered_early || encoded.len() <= usize::from(u16::MAX) {
+                    return Ok(encoded);
+                }
+                omit_details(&mut response);
                 Ok(frame::encode_response(api, version, correlation_id, &response)?)
             })))
         }
+    }
+}
+
+/// Keeps each partition's error code, and its message if that is short.
+fn omit_details(response: &mut ProduceResponse) {
+    const MAX_MESSAGE_BYTES: usize = 256;
+    for partition in response.responses.iter_mut().flat_map(|topic| &mut topic.partition_responses) {
+        partition.record_errors.clear();
+        partition.error_message.take_if(|message| message.as_str().len() > MAX_MESSAGE_BYTES);
     }
 }
 
@@ -264,7 +278,7 @@ fn count(sent: &[PartitionProduceData], outcomes: &[(i32, Result<Written, Failur
     counts
 }
 
-/// Tells the doctor of the first batch that a retry would not get in. The error's message may quote a record.
+/// Tells the doctor of the first batch that a retry would not get in. Only a message about sizes quotes no record.
 fn note_rejection(
     context: &AccessContext<'_>,
     topic: &TopicImage,
@@ -272,7 +286,7 @@ fn note_rejection(
     outcomes: &[(i32, Result<Written, Failure>)],
 ) {
     use ErrorCode::*;
-    let mut failures = sent.iter().zip(outcomes).filter_map(|(data, (_, it))| Some((data, it.as_ref().err()?.code)));
+    let mut failures = sent.iter().zip(outcomes).filter_map(|(data, (_, it))| Some((data, it.as_ref().err()?)));
     let is_rejection = |code: ErrorCode| {
         matches!(
             code,
@@ -285,11 +299,15 @@ fn note_rejection(
                 | PolicyViolation
         )
     };
-    if let Some((data, code)) = failures.find(|(_, code)| is_rejection(*code)) {
+    if let Some((data, Failure { code, message, .. })) = failures.find(|(_, failure)| is_rejection(failure.code)) {
         let trouble = Trouble::new(Kind::RejectedRecords, context.connection.peer.ip());
         let trouble = trouble.of(context.principal, context.client_id).with_topic(&topic.name);
         let bytes = data.records.as_ref().map_or(0, |records| records.len());
-        context.broker.counters.clients.on_trouble(trouble, &format!("{} for a batch of {bytes} bytes", code.name()));
+        let cause = match message {
+            Some(message) if *code == MessageTooLarge => format!("{}: {}", code.name(), message.trim_end_matches('.')),
+            _ => format!("{} for a batch of {bytes} bytes", code.name()),
+        };
+        context.broker.counters.clients.on_trouble(trouble, &cause);
     }
 }
 

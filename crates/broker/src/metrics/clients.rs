@@ -13,13 +13,17 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_admin_messages::clients::Report;
 use vltava_admin_messages::reports::Problem;
 use vltava_host::{clock, events, net};
+use vltava_protocol::versions::ApiKey;
 use vltava_security::Principal;
+use vltava_types::ErrorCode;
 
 use crate::Broker;
 use crate::api::ConnectionInfo;
+use crate::api::request::access::AccessContext;
 pub(crate) use table::Selection;
 use table::{Key, Stranded, Table};
 pub(crate) use tally::Tally;
@@ -70,14 +74,33 @@ impl Clients {
         self.note(trouble, 1, cause);
     }
 
+    /// A client that has sent its id is listed too. It is anonymous, because `user` is only its claim.
+    pub(crate) fn on_failed_login(&self, info: &ConnectionInfo, tally: &Arc<Tally>, user: Option<&str>, reason: &str) {
+        let (anonymous, client_id) = (Principal::anonymous(), tally.take_client_id());
+        if let Some(client_id) = &client_id {
+            tally.on_errors(ErrorCode::SaslAuthenticationFailed.code(), 1);
+            drop(self.attach(info, &anonymous, client_id, tally));
+        }
+        let trouble = Trouble::new(Kind::FailedLogin, info.peer.ip()).of(&anonymous, client_id.as_deref());
+        self.on_trouble(trouble.of_user(user), &format!("{reason} (listener {})", info.listener));
+    }
+
+    pub(crate) fn on_denial(&self, context: &AccessContext<'_>, operation: Operation, resource: Resource<'_>) {
+        if stops_work(context.api, context.client_id.unwrap_or_default(), resource) {
+            let trouble = Trouble::new(Kind::Denied, context.connection.peer.ip());
+            let cause = format!("{} in {}", operation.name(), context.api.name());
+            self.on_trouble(trouble.of(context.principal, context.client_id).with_resource(resource), &cause);
+        }
+    }
+
     pub(crate) fn report(&self, selection: &Selection<'_>) -> Report {
         let now = (Instant::now(), clock::now().value());
         let snapshot = self.table.lock().snapshot(selection, now);
         snapshot.into_report(selection)
     }
 
-    pub(crate) fn problems(&self) -> Vec<Problem> {
-        self.troubles.lock().problems(Instant::now())
+    pub(crate) fn notes(&self) -> Vec<Problem> {
+        self.troubles.lock().notes(Instant::now())
     }
 
     fn note(&self, trouble: Trouble, count: u64, cause: &str) {
@@ -99,7 +122,8 @@ pub(crate) async fn sample_periodically(broker: Weak<Broker>) {
         let Some(broker) = broker.upgrade() else { return };
         let (clients, image) = (&broker.counters.clients, broker.image());
         clients.table.lock().forget_deleted_topics(|topic_id| image.topic(topic_id).is_some());
-        let signs = clients.table.lock().end_interval(Instant::now(), image.brokers.len() == 1);
+        let brokers = image.brokers.keys().filter(|id| image.is_live(**id)).count();
+        let signs = clients.table.lock().end_interval(Instant::now(), brokers);
         for (trouble, count, cause) in signs.troubles {
             clients.note(trouble, count, &cause);
         }
@@ -121,6 +145,31 @@ pub(crate) async fn sample_periodically(broker: Weak<Broker>) {
                 }
             }
         }
+    }
+}
+
+/// Whether a denial keeps a producer or a consumer from its work. Tools ask for what they may not see, and go on.
+fn stops_work(api: ApiKey, client_id: &str, resource: Resource<'_>) -> bool {
+    use ApiKey::*;
+    match api {
+        Produce
+        | InitProducerId
+        | AddPartitionsToTxn
+        | AddOffsetsToTxn
+        | TxnOffsetCommit
+        | Fetch
+        | ShareFetch
+        | OffsetCommit
+        | JoinGroup
+        | ConsumerGroupHeartbeat
+        | ShareGroupHeartbeat
+        | StreamsGroupHeartbeat => true,
+        // A client without any ACL gets no further than these.
+        Metadata | FindCoordinator => {
+            let is_tool = client_id.starts_with("vltava") || client_id.to_ascii_lowercase().contains("admin");
+            !is_tool && resource.resource_type != ResourceType::Cluster && !resource.name.starts_with('_')
+        }
+        _ => false,
     }
 }
 

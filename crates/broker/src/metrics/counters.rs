@@ -87,8 +87,8 @@ impl Counters {
 
     /// The trouble of clients that is still going on, for the doctor.
     #[must_use]
-    pub fn client_problems(&self) -> Vec<Problem> {
-        self.clients.problems()
+    pub fn client_notes(&self) -> Vec<Problem> {
+        self.clients.notes()
     }
 
     /// By listener name.

@@ -309,6 +309,7 @@ async fn handle_requests<R: AsyncRead + Unpin>(
                 if !info.is_schema_registry() {
                     meter =
                         broker.quotas.meter(&image.client_quotas, &principal, client_id, header.api).counting_in(tally);
+                    meter.is_answered_early = is_begun_early;
                 }
                 let version = header.version;
                 let context =

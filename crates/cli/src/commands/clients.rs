@@ -1,6 +1,6 @@
 //! `vltava clients`: shows who uses the cluster or a topic, the noisiest first.
 
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
 
 use anyhow::ensure;
 use clap::Args;
@@ -14,40 +14,47 @@ use crate::console::Console;
 
 type Column = (&'static str, fn(&Client) -> Value);
 
-const IDENTITY: &[Column] = &[
-    ("client_id", |it| json!(it.client_id)),
-    ("user", |it| json!(it.user)),
-    ("address", |it| json!(it.address)),
-    ("software", |it| json!(it.software)),
-    ("connections", |it| json!(it.connections)),
-];
+const CLIENT_ID: Column = ("client_id", |it| json!(it.client_id));
+const USER: Column = ("user", |it| json!(it.user));
+const ADDRESS: Column = ("address", |it| json!(it.address));
 
+/// The first table: who they are, and what they do now.
 const RATES: &[Column] = &[
-    ("requests/s", |it| rounded(it.per_second.requests)),
-    ("records/s", |it| rounded(it.per_second.records_in)),
+    CLIENT_ID,
+    USER,
+    ADDRESS,
+    ("software", |it| json!(it.software.as_deref().map(without_build))),
+    ("conns", |it| json!(it.connections)),
+    ("req/s", |it| json!((it.per_second.requests * 10.0).round() / 10.0)),
     ("in/s", |it| bytes(it.per_second.bytes_in)),
     ("out/s", |it| bytes(it.per_second.bytes_out)),
-    ("connects/s", |it| rounded(it.per_second.new_connections)),
+    ("writes", |it| few(it.writes.iter().cloned(), it.has_more_topics)),
+    ("reads", |it| few(it.reads.iter().cloned(), it.has_more_topics)),
+    ("last_seen", |it| time(it.last_seen_ms)),
 ];
 
+/// The second table: what they have done since the brokers started.
 const TOTALS: &[Column] = &[
-    ("connects", |it| json!(it.total.new_connections)),
-    ("producer_ids", |it| json!(it.total.new_producer_ids)),
+    CLIENT_ID,
+    ADDRESS,
+    ("errors", errors),
     ("throttled", |it| {
         json!((it.total.throttled_ms > 0).then(|| format!("{} s", it.total.throttled_ms.div_ceil(1000))))
     }),
-    ("total_in", |it| bytes(it.total.bytes_in as f64)),
-    ("total_out", |it| bytes(it.total.bytes_out as f64)),
+    ("producer_ids", |it| json!(it.total.new_producer_ids)),
+    ("connects", |it| json!(it.total.new_connections)),
+    ("bytes", |it| bytes((it.total.bytes_in + it.total.bytes_out) as f64)),
     ("peak/s", |it| bytes(it.peak_bytes_per_second)),
-    ("peak_at", |it| time(it.peak_at_ms)),
-    ("last_seen", |it| time(it.last_seen_ms)),
-    ("writes", |it| topics(&it.writes, it.has_more_topics)),
-    ("reads", |it| topics(&it.reads, it.has_more_topics)),
-    ("errors", |it| Value::from_iter(it.errors.iter().map(|(name, count)| format!("{name}={count}")))),
+    ("peak_at", |it| it.peak_at_ms.map_or(Value::Null, time)),
 ];
 
 /// For scripts: exact, and without units.
 const DETAILS: &[Column] = &[
+    CLIENT_ID,
+    USER,
+    ADDRESS,
+    ("software", |it| json!(it.software)),
+    ("connections", |it| json!(it.connections)),
     ("folded_ids", |it| json!(it.folded_ids)),
     ("per_second", |it| json!(it.per_second)),
     ("total", |it| json!(it.total)),
@@ -71,16 +78,15 @@ pub struct Arguments {
 }
 
 pub async fn run(Arguments { topic, common }: Arguments, console: &mut Console<'_>) -> Outcome {
-    let Clients { clients, notes, gaps } = list(&mut common.admin(console).await?, topic).await?;
-    let columns = match common.output {
-        Format::Table => [IDENTITY, RATES, TOTALS].concat(),
-        Format::Json | Format::Yaml => [IDENTITY, DETAILS].concat(),
-    };
-    let mut report = Report::new(&Vec::from_iter(columns.iter().map(|(name, _)| *name)));
-    for client in &clients {
-        report.push(columns.iter().map(|(_, value)| value(client)).collect());
+    let Clients { mut clients, notes, gaps } = list(&mut common.admin(console).await?, topic).await?;
+    if common.output == Format::Table {
+        common.show(&report(RATES, &clients), console)?;
+        console.line("\nSince the brokers started:")?;
+        clients.sort_by(Client::by_total_noise);
+        common.show(&report(TOTALS, &clients), console)?;
+    } else {
+        common.show(&report(DETAILS, &clients), console)?;
     }
-    common.show(&report, console)?;
     for note in notes {
         console.complain(format_args!("note: {note}"))?;
     }
@@ -88,8 +94,25 @@ pub async fn run(Arguments { topic, common }: Arguments, console: &mut Console<'
     Ok(())
 }
 
-fn rounded(rate: f64) -> Value {
-    json!((rate * 10.0).round() / 10.0)
+fn report(columns: &[Column], clients: &[Client]) -> Report {
+    let mut report = Report::new(&Vec::from_iter(columns.iter().map(|(name, _)| *name)));
+    for client in clients {
+        report.push(columns.iter().map(|(_, value)| value(client)).collect());
+    }
+    report
+}
+
+/// Cuts the version at its first hyphen, as in `confluent-kafka-python 2.16.1-rdkafka-2.16.0`.
+fn without_build(software: &str) -> String {
+    let Some((name, version)) = software.split_once(' ') else { return software.to_owned() };
+    format!("{name} {}", version.split('-').next().unwrap_or(version))
+}
+
+/// The most frequent first.
+fn errors(client: &Client) -> Value {
+    let mut errors = Vec::from_iter(&client.errors);
+    errors.sort_by_key(|(_, count)| Reverse(**count));
+    few(errors.into_iter().map(|(name, count)| format!("{name}={count}")), false)
 }
 
 fn bytes(count: f64) -> Value {
@@ -97,11 +120,23 @@ fn bytes(count: f64) -> Value {
 }
 
 fn time(ms: i64) -> Value {
-    json!(jiff::Timestamp::from_second(ms / 1000).ok().map(|time| time.to_string()))
+    json!(jiff::Timestamp::from_millisecond(ms).ok().map(|time| time.strftime("%m-%d %H:%MZ").to_string()))
 }
 
-fn topics(names: &BTreeSet<String>, has_more: bool) -> Value {
-    const MAX_SHOWN: usize = 3;
-    let more = (names.len() > MAX_SHOWN || (has_more && !names.is_empty())).then_some("...");
-    Value::from_iter(names.iter().map(String::as_str).take(MAX_SHOWN).chain(more))
+/// The first item, and as many more as fit a narrow column.
+fn few(items: impl Iterator<Item = String>, mut has_more: bool) -> Value {
+    const WIDTH: usize = 30;
+    let (mut shown, mut width) = (vec![], 0);
+    for item in items {
+        width += item.len() + 1;
+        if width > WIDTH && !shown.is_empty() {
+            has_more = true;
+            break;
+        }
+        shown.push(item);
+    }
+    if has_more && !shown.is_empty() {
+        shown.push("...".to_owned());
+    }
+    json!(shown)
 }

@@ -109,7 +109,11 @@ pub fn brokers(facts: &Facts) -> Vec<Finding> {
         let problem = format!("broker {id} is not reachable at its advertised address {address}: {failure}");
         let advertise = "restart it with an address that they can reach: `vltava serve FILE --override \
                          advertised.listeners=LISTENER://HOST:PORT`.";
-        let fix = if broker.is_silent {
+        let mut servers = facts.servers.iter().filter(|server| server.address != *address);
+        let running = servers.find(|server| server.report.as_ref().is_some_and(|node| node.report.node_id == *id));
+        let fix = if let Some(server) = running {
+            format!("It runs, and answers at {}. If clients cannot reach {address} either, {advertise}", server.address)
+        } else if broker.is_silent {
             format!(
                 "It has probably stopped or hangs. Start it with `vltava serve FILE`. Only if it runs and clients cannot \
                  reach it either, {advertise}"

@@ -176,6 +176,7 @@ impl<'a> AccessContext<'a> {
             return Ok(());
         }
         audit::record_denial(self.origin(), operation, resource, decision);
+        self.broker.counters.clients.on_denial(self, operation, resource);
         Err(match resource.resource_type {
             ResourceType::Topic => ErrorCode::TopicAuthorizationFailed,
             ResourceType::Group => ErrorCode::GroupAuthorizationFailed,

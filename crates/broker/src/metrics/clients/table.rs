@@ -40,11 +40,11 @@ const MAX_CLIENT_TOPICS: usize = 50_000;
 /// A report names this many topics of each client.
 const MAX_NAMED_TOPICS: usize = 10;
 
-/// A leak is suspected while a client has this many connections, most of them idle, and opens more.
+/// A leak is suspected while a client has this many connections, most of them idle, and more than ever.
 const MANY_CONNECTIONS: usize = 200;
 
-/// A leak is suspected while a client takes this many producer ids in an interval.
-const MANY_PRODUCER_IDS: u64 = 10;
+/// A leak is suspected while a client takes this many producer ids in an interval, from all brokers together.
+const MANY_PRODUCER_IDS: usize = 10;
 
 #[derive(Debug)]
 pub(super) struct Table {
@@ -55,7 +55,7 @@ pub(super) struct Table {
     new_entries: usize,
     forgotten: u64,
     topics: TopicBudget,
-    /// The families that had [`MANY_CONNECTIONS`] at the end of the last interval, and how many.
+    /// The families that had [`MANY_CONNECTIONS`] at the end of the last interval, and the most since they reached it.
     crowded: BTreeMap<Key, usize>,
 }
 
@@ -88,6 +88,10 @@ struct Entry {
     lookups: u64,
     local_lookups: u64,
     is_past_bootstrap: bool,
+    /// The quota that has last delayed it, and until when at most.
+    throttle: Option<(&'static str, Instant)>,
+    /// While it waits for a quota, its rates go back to this time, so that they include the burst that it waits for.
+    rates_since: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -110,7 +114,7 @@ struct Usage {
 struct Peak {
     bytes: f64,
     requests: f64,
-    noise: f64,
+    /// Of the most bytes.
     at: Instant,
 }
 
@@ -211,15 +215,17 @@ impl Table {
         entry.usage.last_seen = now;
     }
 
-    /// `is_only_broker` says that every lookup leads back here.
-    pub fn end_interval(&mut self, now: Instant, is_only_broker: bool) -> Signs {
+    pub fn end_interval(&mut self, now: Instant, live_brokers: usize) -> Signs {
         self.collect(now);
         self.apply_limits();
-        let signs = Signs { troubles: self.find_troubles(), stranded: self.find_stranded(is_only_broker) };
+        let signs =
+            Signs { troubles: self.find_troubles(now, live_brokers), stranded: self.find_stranded(live_brokers == 1) };
         let seconds = seconds(now - self.intervals.1);
         for entry in self.entries.values_mut() {
-            entry.usage.end_interval(seconds);
-            entry.topics.values_mut().for_each(|topic| topic.usage.end_interval(seconds));
+            let is_waiting = entry.usage.current.throttled_ms == 0 && entry.throttling_quota(now).is_some();
+            entry.rates_since = is_waiting.then(|| entry.rates_since.unwrap_or(self.intervals.0));
+            entry.usage.end_interval(seconds, is_waiting);
+            entry.topics.values_mut().for_each(|topic| topic.usage.end_interval(seconds, is_waiting));
             entry.connections.values_mut().for_each(|(_, is_active)| *is_active = false);
             (entry.lookups, entry.local_lookups) = (0, 0);
         }
@@ -239,7 +245,6 @@ impl Table {
     pub fn snapshot(&mut self, selection: &Selection<'_>, (now, now_ms): (Instant, i64)) -> Snapshot {
         self.collect(now);
         self.apply_limits();
-        let seconds = seconds(now - self.intervals.0);
         let wall_clock = |at: Instant| now_ms - (now - at).as_millis() as i64;
         let visible = self.entries.iter().filter(|(key, _)| selection.principal.is_none_or(|it| *it == key.principal));
         let mut selected = Vec::from_iter(visible.filter_map(|(key, entry)| {
@@ -247,14 +252,16 @@ impl Table {
                 Some(topic_id) => entry.topics.get(&topic_id)?.usage.with_connections_of(&entry.usage),
                 None => entry.usage,
             };
-            let per_second = (usage.previous + usage.current).per(seconds);
+            let per_second =
+                (usage.previous + usage.current).per(seconds(now - entry.rates_since.unwrap_or(self.intervals.0)));
             let peak = usage.peak.max(Peak::of(per_second, usage.last_seen));
             let client = Client {
+                client_id: key.client_id.clone(),
                 total: usage.total,
                 per_second,
                 peak_bytes_per_second: peak.bytes,
                 peak_requests_per_second: peak.requests,
-                peak_at_ms: wall_clock(peak.at),
+                peak_at_ms: (peak.bytes > 0.0).then(|| wall_clock(peak.at.min(usage.last_seen))),
                 last_seen_ms: wall_clock(usage.last_seen),
                 ..Client::default()
             };
@@ -332,34 +339,40 @@ impl Table {
         folds
     }
 
-    fn find_troubles(&mut self) -> Vec<(Trouble, u64, String)> {
-        let mut families = BTreeMap::<Key, (Counts<u64>, usize, usize)>::new();
+    fn find_troubles(&mut self, now: Instant, live_brokers: usize) -> Vec<(Trouble, u64, String)> {
+        // A producer takes its id from any broker.
+        let many_producer_ids = (MANY_PRODUCER_IDS / live_brokers.max(1)).max(1) as u64;
+        let mut families = BTreeMap::<Key, (Counts<u64>, usize, usize, Option<&str>)>::new();
         for (key, entry) in &self.entries {
-            let (counts, open, idle) = families.entry(key.folded(family(&key.client_id))).or_default();
+            let (counts, open, idle, quota) = families.entry(key.folded(family(&key.client_id))).or_default();
             *counts = *counts + entry.usage.current;
+            *quota = quota.or(entry.throttling_quota(now));
             *open += entry.connections.len();
             *idle += entry.connections.values().filter(|(_, is_active)| !is_active).count();
         }
         let (mut troubles, was_crowded) = (vec![], std::mem::take(&mut self.crowded));
-        for (key, (counts, open, idle)) in families {
-            if counts.throttled_ms > 0 {
-                troubles.push((key.trouble(Kind::Throttled), 1, "it exceeds a quota".to_owned()));
+        for (key, (counts, open, idle, quota)) in families {
+            if let Some(quota) = quota {
+                troubles.push((key.trouble(Kind::Throttled), 1, format!("it exceeds its {quota}")));
             }
-            if counts.new_producer_ids >= MANY_PRODUCER_IDS {
-                let cause = format!("it took {} in the last 10 s", counts.new_producer_ids);
+            if counts.new_producer_ids >= many_producer_ids {
+                let cause =
+                    format!("it took {} producer ids from this broker in the last 10 s", counts.new_producer_ids);
                 troubles.push((key.trouble(Kind::ProducerIdLeak), counts.new_producer_ids, cause));
             }
             if open >= MANY_CONNECTIONS {
-                if idle > open / 2 && was_crowded.get(&key).is_some_and(|before| *before < open) {
+                let most = was_crowded.get(&key).copied().unwrap_or(open);
+                if idle > open / 2 && open > most {
                     let cause = format!("it holds {open}, of which {idle} are idle");
                     troubles.push((key.trouble(Kind::ConnectionLeak), 1, cause));
                 }
-                self.crowded.insert(key, open);
+                self.crowded.insert(key, open.max(most));
             }
         }
         troubles
     }
 
+    /// `is_only_broker` says that every lookup leads back here.
     fn find_stranded(&self, is_only_broker: bool) -> Vec<Stranded> {
         let working = self.entries.iter().filter(|(_, entry)| !entry.topics.is_empty());
         let working = BTreeSet::from_iter(working.map(|(key, entry)| (key.address, &entry.listener)));
@@ -392,12 +405,25 @@ impl Entry {
             lookups: 0,
             local_lookups: 0,
             is_past_bootstrap: false,
+            throttle: None,
+            rates_since: None,
         }
+    }
+
+    /// The quota that has delayed it in this interval, or still does.
+    fn throttling_quota(&self, now: Instant) -> Option<&'static str> {
+        let (quota, until) = self.throttle?;
+        (self.usage.current.throttled_ms > 0 || (now < until && !self.connections.is_empty())).then_some(quota)
     }
 
     fn count(&mut self, pending: Pending, budget: &mut TopicBudget, now: Instant) {
         if pending.counts != Counts::default() {
             self.usage.count(pending.counts, now);
+        }
+        // A request's delay may be collected after its quota, because a fetch waits between the two.
+        if let Some(quota) = pending.quota.or(self.throttle.map(|(quota, _)| quota)) {
+            let until = now + Duration::from_millis(pending.counts.throttled_ms);
+            self.throttle = Some((quota, self.throttle.map_or(until, |(_, known)| known.max(until))));
         }
         budget.was_exceeded |= pending.lacks_topics;
         for (topic_id, traffic) in pending.topics {
@@ -426,6 +452,7 @@ impl Entry {
         self.add_errors(other.errors);
         self.listener = other.listener;
         self.software = other.software.or(self.software.take());
+        self.throttle = other.throttle.or(self.throttle);
         self.folded_ids += 1;
         self.has_looked_up |= other.has_looked_up;
         self.lookups += other.lookups;
@@ -454,7 +481,6 @@ impl Entry {
         let client = Client {
             user: printable(key.principal.name()),
             address: key.address.to_string(),
-            client_id: key.client_id.clone(),
             folded_ids: self.folded_ids,
             software: self.software.clone(),
             connections: self.connections.len() as u64,
@@ -509,9 +535,10 @@ impl Usage {
         self.last_seen = self.last_seen.max(other.last_seen);
     }
 
-    fn end_interval(&mut self, seconds: f64) {
-        self.previous = std::mem::take(&mut self.current);
-        self.peak = self.peak.max(Peak::of(self.previous.per(seconds), self.last_seen));
+    fn end_interval(&mut self, seconds: f64, keeps_previous: bool) {
+        let ended = std::mem::take(&mut self.current);
+        self.previous = if keeps_previous { self.previous + ended } else { ended };
+        self.peak = self.peak.max(Peak::of(ended.per(seconds), self.last_seen));
     }
 
     /// Adds to the usage of a topic what is counted only for a whole client.
@@ -531,12 +558,12 @@ impl Usage {
 
 impl Peak {
     fn of(rates: Counts<f64>, at: Instant) -> Self {
-        Self { bytes: rates.bytes_in + rates.bytes_out, requests: rates.requests, noise: rates.noise(), at }
+        Self { bytes: rates.bytes_in + rates.bytes_out, requests: rates.requests, at }
     }
 
     fn max(self, other: Self) -> Self {
-        let noisier = if other.noise > self.noise { other } else { self };
-        Self { bytes: self.bytes.max(other.bytes), requests: self.requests.max(other.requests), ..noisier }
+        let higher = if other.bytes > self.bytes { other } else { self };
+        Self { requests: self.requests.max(other.requests), ..higher }
     }
 }
 
@@ -579,7 +606,7 @@ mod tests {
 
         fn tick(&mut self) -> Signs {
             self.now += INTERVAL;
-            self.table.end_interval(self.now, false)
+            self.table.end_interval(self.now, 3)
         }
 
         fn report(&mut self) -> Report {
@@ -598,7 +625,10 @@ mod tests {
         (0..9).for_each(|_| drop(fixture.tick()));
         let client = &fixture.report().clients[0];
         assert_eq!((client.connections, client.total.bytes_in, client.per_second.bytes_in), (0, 5000, 0.0));
-        assert_eq!((client.peak_bytes_per_second, client.peak_at_ms, client.last_seen_ms), (500.0, -100_000, -100_000));
+        assert_eq!(
+            (client.peak_bytes_per_second, client.peak_at_ms, client.last_seen_ms),
+            (500.0, Some(-100_000), -100_000)
+        );
     }
 
     #[test]
@@ -635,8 +665,29 @@ mod tests {
         tallies.iter().for_each(|tally| tally.on_request(ApiKey::Produce, Duration::ZERO));
         assert_eq!(kinds(fixture.tick()), []);
         fixture.connect(1, "producer-301");
-        (0..10).for_each(|_| fixture.write(2, "function", 1));
+        (0..4).for_each(|_| fixture.write(2, "function", 1));
         assert_eq!(kinds(fixture.tick()), [Kind::ConnectionLeak, Kind::ProducerIdLeak]);
+        for _ in 0..3 {
+            let (_, (key, ticket)) = fixture.connect(1, "producer-302");
+            fixture.tick();
+            fixture.table.detach(&key, ticket, fixture.now);
+            fixture.tick();
+        }
+        fixture.connect(1, "producer-302");
+        assert_eq!(kinds(fixture.tick()), [], "a fleet that comes and goes is no leak");
+    }
+
+    #[test]
+    fn a_throttled_client_has_a_rate_and_a_named_quota_until_its_delay_ends() {
+        let mut fixture = Fixture::new();
+        let (tally, _) = fixture.connect(1, "exporter");
+        tally.on_exceeded("producer_byte_rate");
+        tally.on_request(ApiKey::Produce, 4 * INTERVAL);
+        fixture.write(1, "exporter", 80_000);
+        (0..4).for_each(|_| assert_eq!(fixture.tick().troubles[0].2, "it exceeds its producer_byte_rate"));
+        assert_eq!(fixture.report().clients[0].per_second.bytes_in, 2000.0);
+        assert!(fixture.tick().troubles.is_empty());
+        assert_eq!(fixture.report().clients[0].per_second.bytes_in, 0.0);
     }
 
     #[test]

@@ -25,6 +25,8 @@ pub(super) struct Pending {
     pub lacks_topics: bool,
     pub errors: BTreeMap<i16, u64>,
     pub software: Option<String>,
+    /// The quota that has last delayed it.
+    pub quota: Option<&'static str>,
     /// The requests that asked where a topic or a coordinator is.
     pub lookups: u64,
     /// Those for a topic with a partition that this broker leads.
@@ -78,6 +80,10 @@ impl Tally {
 
     pub(crate) fn on_errors(&self, code: i16, count: u64) {
         *self.0.lock().errors.entry(code).or_default() += count;
+    }
+
+    pub(crate) fn on_exceeded(&self, quota: &'static str) {
+        self.0.lock().quota = Some(quota);
     }
 
     pub(crate) fn on_new_producer_id(&self) {

@@ -2,12 +2,15 @@
 //!
 //! One failure is a mistake, and a short burst is a restart. Trouble begins when failures repeat for some time, and ends
 //! after a [`QUIET_PERIOD`]. Both are events, and the doctor reports the time between them.
+//!
+//! Any client, scanner or health check can cause trouble, so it is never a warning: the cluster is healthy all the same.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use vltava_acl::{Resource, ResourceType};
 use vltava_admin_messages::reports::Problem;
 use vltava_security::Principal;
 use vltava_types::event::{Category, Event, EventKind};
@@ -34,6 +37,7 @@ pub(crate) enum Kind {
     TlsOnPlaintext,
     Refused,
     Unreachable,
+    Denied,
     RejectedRecords,
     MissingTopic,
     ConnectionLeak,
@@ -48,7 +52,14 @@ pub(crate) struct Trouble {
     pub(super) address: IpAddr,
     user: Option<String>,
     client: Option<String>,
-    topic: Option<String>,
+    subject: Option<(Subject, String)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Subject {
+    Topic,
+    Group,
+    TransactionalId,
 }
 
 #[derive(Debug, Default)]
@@ -79,84 +90,83 @@ struct Rule {
 
 impl Kind {
     const fn rule(self) -> Rule {
-        const fn warning(name: &'static str, from: (u64, u64), what: &'static str, fix: &'static str) -> Rule {
-            Rule {
-                event: EventKind::warning(name, Category::Client),
-                min_count: from.0,
-                min_seconds: from.1,
-                what,
-                fix,
-            }
+        const fn rule(name: &'static str, from: (u64, u64), what: &'static str, fix: &'static str) -> Rule {
+            Rule { event: EventKind::info(name, Category::Client), min_count: from.0, min_seconds: from.1, what, fix }
         }
         match self {
-            Self::FailedLogin => warning(
+            Self::FailedLogin => rule(
                 "client-login-failing",
                 (5, 10),
                 "keeps failing to log in",
                 "Correct the client's credentials, sasl.mechanism or security.protocol, or stop it.",
             ),
-            Self::FailedHandshake => warning(
+            Self::FailedHandshake => rule(
                 "client-handshake-failing",
                 (5, 10),
                 "keeps failing the handshake of a TLS listener",
                 "Check the client's security.protocol, port, trust store and certificate.",
             ),
-            Self::TlsOnPlaintext => warning(
+            Self::TlsOnPlaintext => rule(
                 "client-tls-on-plaintext",
                 (5, 10),
                 "keeps starting TLS handshakes",
                 "Correct the client's security.protocol, or give it the port of a TLS listener.",
             ),
-            Self::Refused => warning(
+            Self::Refused => rule(
                 "client-connections-refused",
                 (5, 10),
                 "keeps having its connections refused",
                 "`vltava clients` shows who holds or opens the connections. Restart that client, or raise the limit.",
             ),
-            Self::Unreachable => warning(
+            Self::Unreachable => rule(
                 "client-cannot-reach-broker",
                 (5, 10),
                 "keeps bootstrapping, and never connects to the advertised address",
                 "Set advertised.listeners to an address that this client can reach, and restart the broker.",
             ),
-            Self::RejectedRecords => warning(
+            Self::Denied => rule(
+                "client-denied",
+                (5, 10),
+                "keeps being denied by ACLs",
+                "`vltava acls explain` shows which rule decides. Allow the operation, or stop the client.",
+            ),
+            Self::RejectedRecords => rule(
                 "client-records-rejected",
                 (5, 10),
                 "keeps sending records that are rejected",
                 "Correct the producer, or change the topic's config that it violates, such as max.message.bytes.",
             ),
-            Self::MissingTopic => warning(
+            Self::MissingTopic => rule(
                 "client-topic-missing",
                 (5, 20),
                 "keeps asking for a topic that does not exist",
                 "Correct the name in the client, or create the topic with `vltava topics create`.",
             ),
-            Self::ConnectionLeak => warning(
+            Self::ConnectionLeak => rule(
                 "client-leaks-connections",
                 (4, 30),
                 "seems to leak connections",
                 "Make the application close or reuse its Kafka clients. A restart frees the connections.",
             ),
-            Self::ProducerIdLeak => warning(
+            Self::ProducerIdLeak => rule(
                 "client-leaks-producer-ids",
-                (100, 15),
+                (30, 15),
                 "keeps creating producers",
                 "Make the application reuse one producer. Brokers keep the state of each for producer.id.expiration.ms.",
             ),
-            Self::Throttled => Rule {
-                event: EventKind::info("client-throttled", Category::Client),
-                min_count: 3,
-                min_seconds: 15,
-                what: "stays throttled",
-                fix: "",
-            },
+            Self::Throttled => rule(
+                "client-throttled",
+                (3, 15),
+                "stays throttled",
+                "If it should be faster, find its quota with `vltava quotas list`, and raise it.",
+            ),
         }
     }
 }
 
 impl Trouble {
     pub(crate) const fn new(kind: Kind, address: IpAddr) -> Self {
-        Self { kind, address, user: None, client: None, topic: None }
+        Self { kind, address, user: None, client: None, subject: None }
     }
 
     pub(crate) fn of(self, principal: &Principal, client_id: Option<&str>) -> Self {
@@ -169,7 +179,27 @@ impl Trouble {
     }
 
     pub(crate) fn with_topic(self, topic: &str) -> Self {
-        Self { topic: Some(printable(topic)), ..self }
+        self.with_resource(Resource::topic(topic))
+    }
+
+    pub(super) fn with_resource(self, resource: Resource<'_>) -> Self {
+        let subject = match resource.resource_type {
+            ResourceType::Topic => Subject::Topic,
+            ResourceType::Group => Subject::Group,
+            ResourceType::TransactionalId => Subject::TransactionalId,
+            ResourceType::Cluster | ResourceType::User | ResourceType::DelegationToken => return self,
+        };
+        Self { subject: Some((subject, printable(resource.name))), ..self }
+    }
+
+    /// For the doctor. An event has its subject in a field.
+    fn about(&self) -> String {
+        match &self.subject {
+            Some((Subject::Topic, name)) => format!(" (topic {name})"),
+            Some((Subject::Group, name)) => format!(" (group {name})"),
+            Some((Subject::TransactionalId, name)) => format!(" (transactional id {name})"),
+            None => String::new(),
+        }
     }
 
     fn who(&self) -> String {
@@ -184,7 +214,12 @@ impl Trouble {
         for (name, value) in [("user", &self.user), ("client_id", &self.client)] {
             event.details.extend(value.clone().map(|value| (name, value)));
         }
-        self.topic.iter().fold(event, |event, topic| event.with_topic(topic, []))
+        match &self.subject {
+            Some((Subject::Topic, name)) => event.with_topic(name, []),
+            Some((Subject::Group, name)) => event.with_group(name),
+            Some((Subject::TransactionalId, name)) => event.with_transactional_id(name),
+            None => event,
+        }
     }
 }
 
@@ -195,11 +230,6 @@ impl Episode {
 
     fn is_over(&self, now: Instant) -> bool {
         now - self.last >= QUIET_PERIOD
-    }
-
-    fn describe(&self, trouble: &Trouble) -> String {
-        let topic = trouble.topic.as_ref().map(|topic| format!(" (topic {topic})")).unwrap_or_default();
-        format!("{}{topic}: {}", trouble.kind.rule().what, self.cause)
     }
 }
 
@@ -226,14 +256,15 @@ impl Troubles {
             return None;
         }
         episode.has_begun = true;
-        Some(trouble.event(rule.event, format!("{} {}", trouble.who(), episode.describe(&trouble)), episode))
+        Some(trouble.event(rule.event, format!("{} {}: {}", trouble.who(), rule.what, episode.cause), episode))
     }
 
     /// Forgets what is over, and returns an event for each trouble that has ended.
     pub fn expire(&mut self, now: Instant, topic_exists: impl Fn(&str) -> bool) -> Vec<Event> {
         let is_over = |trouble: &Trouble, episode: &mut Episode| {
             episode.is_over(now)
-                || (trouble.kind == Kind::MissingTopic && trouble.topic.as_deref().is_some_and(&topic_exists))
+                || (trouble.kind == Kind::MissingTopic
+                    && trouble.subject.as_ref().is_some_and(|(_, name)| topic_exists(name)))
         };
         let mut events = vec![];
         for episodes in self.by_kind.values_mut() {
@@ -246,16 +277,16 @@ impl Troubles {
         events
     }
 
-    /// A quota at work is no problem.
-    pub fn problems(&self, now: Instant) -> Vec<Problem> {
+    /// The doctor shows these as notes.
+    pub fn notes(&self, now: Instant) -> Vec<Problem> {
         let mut problems = vec![];
-        for (kind, episodes) in self.by_kind.iter().filter(|(kind, _)| kind.rule().event.is_warning) {
+        for (kind, episodes) in &self.by_kind {
             let Rule { what, fix, .. } = kind.rule();
             let mut ongoing = Vec::from_iter(episodes.iter().filter(|(_, it)| it.has_begun && !it.is_over(now)));
             ongoing.sort_by_key(|(_, episode)| std::cmp::Reverse(episode.count));
             problems.extend(ongoing.iter().take(MAX_NAMED).map(|(trouble, episode)| {
-                let (who, seconds) = (trouble.who(), episode.seconds());
-                Problem::warning(format!("has seen for {seconds} s that {who} {}", episode.describe(trouble)), fix)
+                let (who, about, seconds) = (trouble.who(), trouble.about(), episode.seconds());
+                Problem::warning(format!("has seen for {seconds} s that {who} {what}{about}: {}", episode.cause), fix)
             }));
             let has_overflowed = self.overflowed.get(kind).is_some_and(|at| now - *at < QUIET_PERIOD);
             let more = match ongoing.len().saturating_sub(MAX_NAMED) {
@@ -288,7 +319,7 @@ mod tests {
             events.extend(troubles.expire(now, |_| false));
             events.extend(troubles.note(trouble(kind, "bob\n"), 1, "why", now));
         }
-        let problems = troubles.problems(now).into_iter().map(|problem| problem.text);
+        let problems = troubles.notes(now).into_iter().map(|problem| problem.text);
         (events.into_iter().map(|event| event.message).collect(), problems.collect())
     }
 
@@ -310,18 +341,12 @@ mod tests {
     }
 
     #[test]
-    fn throttling_is_an_event_and_no_problem() {
-        let (events, problems) = check(Kind::Throttled, 0..=30);
-        assert_eq!((events.len(), problems.len()), (1, 0));
-    }
-
-    #[test]
     fn invented_names_count_for_their_address() {
         let (mut troubles, start) = (Troubles::default(), Instant::now());
         for second in 0..1000 {
             troubles.note(trouble(Kind::FailedLogin, &second.to_string()), 1, "why", start + second * SECOND);
         }
         assert_eq!(troubles.by_kind[&Kind::FailedLogin].len(), MAX_PER_ADDRESS + 1);
-        assert!(troubles.problems(start + 1000 * SECOND)[0].text.contains("a client at 10.0.0.1 keeps failing"));
+        assert!(troubles.notes(start + 1000 * SECOND)[0].text.contains("a client at 10.0.0.1 keeps failing"));
     }
 }

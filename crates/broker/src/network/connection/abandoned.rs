@@ -22,8 +22,9 @@ const MIN_DELAY: Duration = Duration::from_secs(1);
 /// The longest wait for the reset. A quota's debt is paid meanwhile, so the wait costs no throughput.
 const MAX_ROUND_TRIP: Duration = Duration::from_millis(250);
 
-/// The response to a request with more topics and partitions might not begin with [`EARLY_BYTES`].
+/// The response to a request with more topics and partitions, or longer names, might not begin with [`EARLY_BYTES`].
 const MAX_ENTRIES: usize = 100;
+const MAX_NAME_BYTES: usize = 16 << 10;
 
 const EARLY_BYTES: [u8; 2] = [0, 0];
 
@@ -32,7 +33,8 @@ pub(super) fn is_possible(header: &Header, body: &Bytes, delay: Duration) -> boo
     delay >= MIN_DELAY
         && header.api == ApiKey::Produce
         && is_answered_without_transaction(header.version, body)
-        && MeasuredBody::new(header, body.clone()).is_ok_and(|body| body.footprint().entries <= MAX_ENTRIES)
+        && MeasuredBody::new(header, body.clone())
+            .is_ok_and(|body| body.footprint().entries <= MAX_ENTRIES && body.footprint().value_bytes <= MAX_NAME_BYTES)
 }
 
 /// A producer with `acks=0` may close its connection at any time, and expects its records to be stored.
@@ -62,7 +64,7 @@ pub(super) fn rest_of(answer: Answer) -> Result<Answer, Refusal> {
     }
 }
 
-/// Only the errors of hundreds of records make a response too long. The producer gets them on its next connection.
+/// Produce has shortened a response that was too long, so the check only guards the framing.
 fn strip(mut frame: Bytes) -> Result<Bytes, Refusal> {
     if !frame.starts_with(&EARLY_BYTES) {
         return Err(cannot_complete());

@@ -20,7 +20,7 @@ use crate::Broker;
 use crate::api::request::memory::{Budget, Share};
 use crate::api::{Answer, Caller, CatchUpTimeout, ConnectionInfo, Grants, RequestContext};
 use crate::metrics::LoginOutcome;
-use crate::metrics::clients::{Kind, Tally, Trouble};
+use crate::metrics::clients::Tally;
 use crate::network::connection::reader::{FrameReader, ReadError};
 use crate::network::connection::writer::ResponseQueue;
 use crate::network::connection::{Ended, MAX_UNWRITTEN_BYTES, begin};
@@ -109,6 +109,7 @@ async fn attempt<R: AsyncRead + Unpin>(
 ) -> Result<Session, Ended> {
     let (broker, info, previous) =
         (channel.broker, channel.info, renewal.as_ref().map(|renewal| &renewal.session.login));
+    let tally = channel.tally;
     let max_frame_bytes = broker.config.network.socket_request_max_bytes;
     channel.frames.set_limits(config.max_receive_size().min(max_frame_bytes), broker.login_frames.clone());
     let mut login_channel = BrokerLoginChannel { channel, memory: Vec::new() };
@@ -126,11 +127,7 @@ async fn attempt<R: AsyncRead + Unpin>(
         Err(None) => Err(Ended::NotLoggedIn),
         Err(Some(failure)) => {
             if !failure.is_probe() {
-                let trouble = Trouble::new(Kind::FailedLogin, info.peer.ip()).of_user(failure.user.as_deref());
-                broker
-                    .counters
-                    .clients
-                    .on_trouble(trouble, &format!("{} (listener {})", failure.reason, info.listener));
+                broker.counters.clients.on_failed_login(info, tally, failure.user.as_deref(), &failure.reason);
             }
             broker.logins.count(&info.listener, mechanism, LoginOutcome::Failure);
             tokio::time::sleep(config.failure_delay()).await;
