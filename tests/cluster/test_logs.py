@@ -12,7 +12,8 @@ from harness.processes import REPLICATED, binary, wait_for
 from harness.topics import create_topic
 
 
-def test_elsewhere_than_on_a_terminal_each_line_is_an_object_with_fields(make_cluster):
+def test_elsewhere_than_on_a_terminal_each_line_is_an_object_with_fields(make_cluster, monkeypatch):
+    monkeypatch.setenv("VLTAVA_LOG", "info,openraft=warn,vltava_replica=debug")
     cluster = make_cluster(log_format=None, **REPLICATED)
     create_topic(cluster, "orders", 1)
     leader = cluster.leader("orders")
@@ -43,7 +44,7 @@ def test_elsewhere_than_on_a_terminal_each_line_is_an_object_with_fields(make_cl
     assert [event for event in events(controller) if "broker_id" in event or "node_id" in event], "peers are fields"
     # Every line is an object, whatever else happened.
     for broker in cluster.brokers:
-        assert all(event["level"] in ("INFO", "WARN", "ERROR") for event in events(broker))
+        assert all(event["level"] in ("DEBUG", "INFO", "WARN", "ERROR") for event in events(broker))
 
 
 @pytest.mark.long

@@ -30,6 +30,8 @@ pub struct Request {
     /// Only events with a lower sequence number.
     pub before: Option<u64>,
     pub limit: usize,
+    /// Whether a client's repeated failure is one event, whose message counts the repeats.
+    pub folds_repeats: bool,
 }
 
 /// An event must meet all conditions that are set.
@@ -122,7 +124,7 @@ impl Record {
     #[must_use]
     pub fn text(&self) -> String {
         const SHOWN_TOPICS: usize = 3;
-        let is_named = |name: &str| self.message.split([' ', ',', ':']).any(|word| word == name);
+        let is_named = |name: &str| self.message.split([' ', ',', ':', ';', '(', ')', '"']).any(|word| word == name);
         let mut subjects = vec![];
         for (kind, name) in [("group", &self.group), ("transactional id", &self.transactional_id)] {
             subjects.extend(name.iter().filter(|name| !is_named(name)).map(|name| format!("{kind} {name}")));
@@ -130,13 +132,14 @@ impl Record {
         let mut topics = self.topics.iter();
         for (name, partitions) in topics.by_ref().take(SHOWN_TOPICS) {
             if !partitions.is_empty() {
-                subjects.push(format!("topic {name}, partitions {}", truncated(partitions, 60)));
+                subjects.push(format!("{} of topic {name}", some_partitions(partitions)));
             } else if !is_named(&name) {
                 subjects.push(format!("topic {name}"));
             }
         }
         match (topics.count(), self.omitted_topics) {
             (0, 0) => {}
+            (1, 0) => subjects.push("1 more topic".to_owned()),
             (more, 0) => subjects.push(format!("{more} more topics")),
             (more, omitted) => subjects.push(format!("{more} more topics, and {omitted} whose names were not kept")),
         }
@@ -183,6 +186,28 @@ pub fn printable(text: &str) -> String {
     printable
 }
 
+/// Such as `1.5 min`.
+#[must_use]
+pub fn rounded_duration(ms: u64) -> String {
+    let units = [("d", 86_400_000), ("h", 3_600_000), ("min", 60_000), ("s", 1000)];
+    let (unit, length_ms) = units.into_iter().find(|(_, length_ms)| *length_ms <= ms).unwrap_or(("ms", 1));
+    format!("{} {unit}", (ms as f64 * 10.0 / length_ms as f64).round() / 10.0)
+}
+
+/// A long list of ranges becomes a count.
+fn some_partitions(ranges: &str) -> String {
+    const MAX_LISTED_BYTES: usize = 24;
+    let count = |range: &str| {
+        let (first, last) = range.split_once('-')?;
+        last.parse::<u64>().ok()?.checked_sub(first.parse().ok()?)?.checked_add(1)
+    };
+    match ranges.split(',').map(|range| count(range).unwrap_or(1)).fold(0, u64::saturating_add) {
+        1 => format!("partition {ranges}"),
+        _ if ranges.len() <= MAX_LISTED_BYTES => format!("partitions {ranges}"),
+        count => format!("{count} partitions"),
+    }
+}
+
 /// A longer text ends in an ellipsis.
 fn truncated(text: &str, max_bytes: usize) -> String {
     let kept = &text[..text.floor_char_boundary(max_bytes)];
@@ -204,6 +229,18 @@ mod tests {
         assert_eq!(Record::new(&event, 1, 0).text(), r"a\u{1b}[2J\nb [group \u{9b}g]");
         let record = Record::new(&Event::new(KIND, "\n".repeat(100_000)), 1, 0);
         assert_eq!(record.message.len(), MAX_MESSAGE_BYTES + "…".len());
+    }
+
+    #[test]
+    fn the_text_adds_few_partitions_by_number_and_many_by_count() {
+        let text = |partitions: &[i32]| {
+            let partitions = partitions.iter().copied().map(PartitionIndex);
+            Record::new(&Event::new(KIND, "m (topic t)".to_owned()).with_topic("t", partitions), 1, 0).text()
+        };
+        assert_eq!(text(&[]), "m (topic t)");
+        assert_eq!(text(&[0]), "m (topic t) [partition 0 of topic t]");
+        assert_eq!(text(&[0, 1, 2, 7]), "m (topic t) [partitions 0-2,7 of topic t]");
+        assert_eq!(text(&Vec::from_iter((0..90).filter(|it| it % 3 > 0))), "m (topic t) [60 partitions of topic t]");
     }
 
     #[test]

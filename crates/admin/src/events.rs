@@ -6,7 +6,7 @@ use futures::future::join_all;
 use tokio::time::timeout;
 use vltava_client::{Admin, ClientError};
 
-pub use vltava_admin_messages::events::{EVENTS, Filter, Page, Record, Request, printable};
+pub use vltava_admin_messages::events::{EVENTS, Filter, Page, Record, Request, printable, rounded_duration};
 
 use crate::rpc::{Failure, LOCAL_TIMEOUT, VERSION};
 
@@ -17,6 +17,7 @@ const UNSUPPORTED: &str =
 pub struct Reader {
     admin: Admin,
     filter: Filter,
+    is_verbatim: bool,
     nodes: BTreeMap<i32, Node>,
 }
 
@@ -48,9 +49,16 @@ struct Route {
 }
 
 impl Reader {
+    /// For people: repeated failures are folded, and an event lists only the topic that the filter names.
     #[must_use]
     pub const fn new(admin: Admin, filter: Filter) -> Self {
-        Self { admin, filter, nodes: BTreeMap::new() }
+        Self { admin, filter, is_verbatim: false, nodes: BTreeMap::new() }
+    }
+
+    /// For scripts: each event as it was recorded.
+    #[must_use]
+    pub const fn verbatim(admin: Admin, filter: Filter) -> Self {
+        Self { admin, filter, is_verbatim: true, nodes: BTreeMap::new() }
     }
 
     /// The latest `limit` events that no earlier call has covered. Fails if no node has answered.
@@ -60,31 +68,31 @@ impl Reader {
             metadata.unwrap_or(Err(ClientError::TimedOut)).inspect_err(|_| self.admin.client().ask_another());
         let live: BTreeSet<i32> = metadata?.brokers.iter().map(|broker| broker.node_id).collect();
         let (mut answers, mut unasked) = (BTreeMap::new(), live.clone());
+        let request =
+            Request { filter: self.filter.clone(), limit, folds_repeats: !self.is_verbatim, ..Request::default() };
         // The brokers name the controllers, and the brokers that are down.
         while !unasked.is_empty() {
             unasked.iter().for_each(|id| _ = self.nodes.entry(*id).or_default());
             let nodes = self.nodes.iter_mut().filter(|(id, _)| unasked.contains(*id));
-            let reads =
-                nodes.map(|(id, node)| node.read(*id, live.contains(id), self.admin.fork(), &self.filter, limit));
+            let reads = nodes.map(|(id, node)| node.read(*id, live.contains(id), self.admin.fork(), &request));
             answers.extend(unasked.iter().copied().zip(join_all(reads.collect::<Vec<_>>()).await));
             let named = answers.values().flatten().flat_map(|page: &Page| &page.nodes);
             unasked = named.copied().filter(|id| !answers.contains_key(id)).collect();
         }
-        merge(answers, &self.filter, limit)
+        let mut timeline = merge(answers, &self.filter, limit)?;
+        if let Some(topic) = self.filter.topic.as_ref().filter(|_| !self.is_verbatim) {
+            for event in &mut timeline.events {
+                (event.topics, event.omitted_topics) = (event.topics.filtered(|name| name == topic), 0);
+            }
+        }
+        Ok(timeline)
     }
 }
 
 impl Node {
     /// Asks a live broker itself, and otherwise through a relay, which also works if its advertised address is wrong.
-    async fn read(
-        &mut self,
-        id: i32,
-        is_live: bool,
-        admin: Admin,
-        filter: &Filter,
-        limit: usize,
-    ) -> Result<Page, Failure> {
-        let request = Request { node: Some(id), filter: filter.clone(), after: self.read, before: None, limit };
+    async fn read(&mut self, id: i32, is_live: bool, admin: Admin, request: &Request) -> Result<Page, Failure> {
+        let request = Request { node: Some(id), after: self.read, ..request.clone() };
         let mut route = self.route.take().unwrap_or_else(|| Route { admin: admin.fork(), is_relayed: !is_live });
         let mut result = route.read(id, request.clone()).await;
         if !route.is_relayed && result.as_ref().is_err_and(|failure| *failure != EVENTS.unsupported()) {

@@ -347,11 +347,14 @@ async fn change_voters(identity: &Identity, raft: &Raft, image: &ClusterImage) {
         }
         VoterChange::Demote(id) => raft.change_membership(ChangeMembers::RemoveVoters([id].into()), true).await,
     };
-    match (changed, change) {
-        (Ok(_), VoterChange::Promote(id)) => emit(QuorumEvent::VoterAdded(id)),
-        (Ok(_), VoterChange::Demote(id)) => emit(QuorumEvent::VoterRemoved(id)),
-        (Ok(_), VoterChange::Complete) => tracing::info!(?change, "the voters have changed"),
-        (Err(error), _) => tracing::info!(?change, %error, "the voters cannot be changed yet"),
+    if let Err(error) = changed {
+        return tracing::info!(?change, %error, "the voters cannot be changed yet");
+    }
+    tracing::info!(?change, "the voters have changed");
+    match change {
+        VoterChange::Promote(id) => emit(QuorumEvent::VoterAdded(id)),
+        VoterChange::Demote(id) => emit(QuorumEvent::VoterRemoved(id)),
+        VoterChange::Complete => {}
     }
 }
 

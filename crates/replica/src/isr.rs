@@ -119,7 +119,7 @@ fn report_outcomes(
             Some(Ok(altered)) => {
                 let AlteredPartition { leader_epoch, partition_epoch, isr, .. } = altered;
                 let isr = isr.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-                tracing::info!(partition = %partition.name(), %leader_epoch, %partition_epoch, isr, "isr changed");
+                tracing::debug!(partition = %partition.name(), %leader_epoch, %partition_epoch, isr, "isr changed");
                 partition.on_isr_accepted(altered.leader_epoch, altered.partition_epoch, &altered.isr);
             }
             Some(Err(code)) => {

@@ -1,6 +1,7 @@
 """`vltava events` names what happened to brokers, partitions and transactions, and why."""
 
 import json
+import re
 
 import pytest
 from confluent_kafka import Producer
@@ -49,6 +50,7 @@ def test_each_incident_is_named_with_its_cause(make_cluster):
     find(cluster, "isr-expanded", f"broker {follower.node_id} joined")
     cluster.wait_in_sync("orders")
 
+    logged = {broker: len(broker.log_text()) for broker in cluster.others(leader)}
     leader.kill()
     find(cluster, "broker-fenced", f"broker {leader.node_id} was fenced: a probe")
     find(cluster, "leader-elected", f"from broker {leader.node_id}: broker {leader.node_id} was fenced")
@@ -56,6 +58,8 @@ def test_each_incident_is_named_with_its_cause(make_cluster):
     leader.start()
     find(cluster, "unclean-restart", f"broker {leader.node_id} restarted")
     cluster.wait_in_sync("orders")
+    for broker, start in logged.items():
+        assert not re.search("leading|following|isr changed", broker.log_text()[start:]), "no line for each partition"
 
     create_topic(cluster, "moved", replicas=1)
     source = cluster.leader("moved")
@@ -65,6 +69,22 @@ def test_each_incident_is_named_with_its_cause(make_cluster):
     find(cluster, "move-started", f"{route}: a client requested it")
     find(cluster, "leader-elected", "a move removes")
     find(cluster, "move-completed", route)
+
+
+@pytest.mark.long
+def test_an_unclean_election_is_a_warning_with_its_partition(make_cluster):
+    cluster = make_cluster(2, separate_controller=True, broker_session_timeout_ms="60000",
+                           unclean_leader_election_enable="true", min_insync_replicas="1")
+    create_topic(cluster, "orders", replicas=2)
+    leader = cluster.leader("orders")
+    (follower,) = cluster.others(leader)
+    follower.kill()
+    produce(leader.address, "orders", [{"value": b"x", "partition": 0}], enable_idempotence=False, acks="all")
+    leader.kill()
+    follower.start()
+    cluster.wait_replaced(leader, "orders", timeout=DEADLINE)
+    event = find(cluster, "unclean-election", f"broker {follower.node_id} took the leadership")
+    assert (event["is_warning"], event["topics"]) == (True, {"orders": "0"})
 
 
 @pytest.mark.long

@@ -2,6 +2,7 @@
 
 import json
 import subprocess
+from datetime import datetime
 
 import pytest
 from confluent_kafka import Consumer, TopicPartition
@@ -40,15 +41,30 @@ def test_changes_name_their_sender_and_values_and_survive_a_crash(make_cluster):
 
     assert changes(cluster, "--topic", "orders") == [
         "create topic orders (partition count 2, replication factor 1)",
-        "alter configs of topic orders (retention.ms 604800000 (default) -> 60000)",
+        "alter configs of topic orders (retention.ms 604800000 (default) -> 60000 (7 d -> 1 min))",
         "delete topic orders (partition count was 2, replication factor was 1)",
-        "configs of topic orders (retention.ms was 60000)",
+        "configs of topic orders (retention.ms was 60000 (1 min))",
     ]
     table = vltava(cluster, "events", "--since", "2h")
     assert r"User:ANONYMOUS at 127.0.0.1 (client id evil\u{1b}[2J\n): automatically create topic auto" in table
     assert "its last run recorded no clean stop" in table
     assert broker.metric('vltava_events_total{kind="node-started"}') == 1
     assert "the latest 1;" in run_vltava("events", "-b", broker.address, "--limit", 1).stderr
+
+
+def test_times_are_local_and_repeated_failures_are_one_line(make_cluster, monkeypatch):
+    cluster = make_cluster(1)
+    for _ in range(5):
+        vltava(cluster, "kafka-configs", "--alter", "--client", "c", "--add-config", "producer_byte_rate=-1", code=1)
+    failures = events(cluster, "--kind", "change-failed")
+    assert len(failures) == 5
+    monkeypatch.setenv("TZ", "IST-5:30")
+    (_, line) = vltava(cluster, "events", "--kind", "change-failed").splitlines()
+    assert "; 5 times in " in line
+    assert line.split()[0].endswith("+05:30")
+    assert datetime.fromisoformat(line.split()[0]) == datetime.fromisoformat(failures[-1]["time"])
+    minute = line[11:16]
+    assert failures[-1] in events(cluster, "--since", minute, "--until", minute)
 
 
 @pytest.mark.long
@@ -121,4 +137,5 @@ def test_a_user_sees_only_what_they_may_describe_and_no_secret(make_cluster, tmp
     assert len(changes(cluster, "--topic", "hidden", *admin)) == 2
     everything = events(cluster, "--kind", "change", *admin)
     assert "alter configs of broker 1" in everything[-1]["message"]
+    assert '"after":"retention.ms=60000"' in cluster.broker(1).log_text(), "the audit log has the values too"
     assert "hunter2" not in json.dumps(everything) + cluster.broker(1).log_text()

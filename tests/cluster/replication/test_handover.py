@@ -25,6 +25,12 @@ TOPIC = "orders"
 QUIET_SECONDS = 10
 
 
+@pytest.fixture(autouse=True)
+def isr_changes_are_logged(monkeypatch):
+    monkeypatch.setenv("VLTAVA_LOG", "info,openraft=warn,vltava_replica::isr=debug,"
+                                     "vltava_replica::partition::impaired=debug")
+
+
 class Scene:
     """Three brokers with one partition, and a dedicated controller that rebalances leaders every second."""
 

@@ -13,7 +13,7 @@ const MAX_NAME_CHARACTERS: usize = 255;
 
 /// Entries such as `0:orders:0-3,7 6:-eu:`: how much of the previous name is repeated, the rest of the name, and the
 /// partitions.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Topics(String);
 
 impl Topics {

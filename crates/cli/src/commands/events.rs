@@ -1,5 +1,7 @@
 //! `vltava events`: what has happened in the cluster, and why.
 
+mod period;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -7,8 +9,7 @@ use anstyle::{AnsiColor, Style};
 use anyhow::ensure;
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
-use jiff::Timestamp;
-use jiff::civil::Time;
+use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 use vltava_admin::events::{Filter, Reader, Record, Timeline, printable};
 use vltava_host::clock;
@@ -16,10 +17,12 @@ use vltava_host::clock;
 use super::report::{Format, Report};
 use super::{Common, Outcome};
 use crate::console::Console;
-use crate::place::{Place, place};
+use period::{When, local_zone, period, shown, when};
 
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
-const DAY_MS: i64 = 86_400_000;
+
+/// Followed lines leave this much room for their kind.
+const LONGEST_KIND: &str = "client-connections-refused";
 
 const COLUMNS: [&str; 13] = [
     "time",
@@ -40,7 +43,7 @@ const COLUMNS: [&str; 13] = [
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Only from this time on: an age such as 2h, a time of day such as 03:10, or a date with or without a time. Times
-    /// without an offset are in UTC.
+    /// without an offset or Z are local.
     #[arg(long, value_name = "TIME", value_parser = when)]
     since: Option<When>,
     /// Only up to this time.
@@ -69,33 +72,47 @@ pub struct Arguments {
     common: Common,
 }
 
-#[derive(Clone, Copy, Debug)]
-enum When {
-    At(i64),
-    /// Milliseconds since midnight in UTC.
-    TimeOfDay(i64),
+/// How events are shown. The widths are fixed at the start, so that followed lines align too.
+struct Layout {
+    format: Format,
+    is_following: bool,
+    zone: TimeZone,
+    time_width: usize,
+    kind_width: usize,
 }
 
 pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
     let Arguments { since, until, topic, group, broker, kind: kinds, limit, follow, common } = arguments;
-    let (since_ms, until_ms) = period(since, until, clock::now().value());
+    let (zone, now_ms, format) = (local_zone(), clock::now().value(), common.output);
+    let (since_ms, until_ms) = period(since, until, now_ms, &zone);
     ensure!(since_ms.zip(until_ms).is_none_or(|(since, until)| since <= until), "--until is before --since");
-    let filter = Filter { since_ms, until_ms, topic, group, broker, kinds };
-    let mut reader = Reader::new(common.admin(console).await?, filter);
+    let has_kinds = !kinds.is_empty();
+    let (admin, filter) = (common.admin(console).await?, Filter { since_ms, until_ms, topic, group, broker, kinds });
+    let mut reader = if format == Format::Table { Reader::new(admin, filter) } else { Reader::verbatim(admin, filter) };
     let timeline = reader.read(limit).await?;
-    if common.output == Format::Table && (follow || !timeline.events.is_empty()) {
-        console.line(row("TIME (UTC)", "NODE", "KIND", "EVENT"))?;
+    let kinds = timeline.events.iter().map(|event| event.kind.as_str()).chain(follow.then_some(LONGEST_KIND));
+    let (time_width, kind_width) = (shown(now_ms, &zone).len(), kinds.map(str::len).max().unwrap_or(0));
+    let layout = Layout { format, is_following: follow, zone, time_width, kind_width };
+    if format == Format::Table && (follow || !timeline.events.is_empty()) {
+        console.line(layout.row("TIME", "NODE", "KIND", "EVENT"))?;
     }
-    show(&timeline.events, common.output, follow, console)?;
+    layout.show(&timeline.events, console)?;
     if timeline.events.is_empty() && !follow {
-        console.complain("No event matches, among those that you may describe.")?;
+        let bound =
+            |word, ms: Option<i64>| ms.map_or(String::new(), |ms| format!(" {word} {}", shown(ms, &layout.zone)));
+        let (since, until) = (bound("since", since_ms), bound("until", until_ms));
+        let hint = if has_kinds { " docs/operate/events.md lists the kinds." } else { "" };
+        console.complain(format_args!("No event{since}{until} matches, among those that you may describe.{hint}"))?;
+    }
+    if format == Format::Table && timeline.events.iter().any(|event| event.kind == "access-denied") {
+        console.complain("note: `vltava acls explain USER OPERATION --topic TOPIC` says why access is denied")?;
     }
     if timeline.has_earlier {
         console
             .complain(format_args!("note: these are the latest {limit}; for earlier ones use --until or --limit"))?;
     }
     for (category, until_ms) in &timeline.dropped_until_ms {
-        let (category, until) = (printable(category), time(*until_ms));
+        let (category, until) = (printable(category), shown(*until_ms, &layout.zone));
         console.complain(format_args!("note: {category} events up to {until} were dropped to make room"))?;
     }
     let mut missing = warn_of_missing(&timeline, &BTreeSet::new(), console)?;
@@ -108,7 +125,7 @@ pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
         let result = reader.read(usize::MAX).await;
         match &result {
             Ok(timeline) => {
-                show(&timeline.events, common.output, true, console)?;
+                layout.show(&timeline.events, console)?;
                 missing = warn_of_missing(timeline, &missing, console)?;
             }
             Err(_) if is_cut_off => {}
@@ -130,44 +147,46 @@ fn warn_of_missing(
     Ok(timeline.missing.keys().copied().collect())
 }
 
-fn show(events: &[Record], format: Format, is_following: bool, console: &mut Console<'_>) -> Outcome {
-    match format {
-        Format::Table => {
-            for event in events {
-                let (node, kind) = (event.node.to_string(), printable(&event.kind));
-                if event.omitted_before > 0 {
-                    let text = format!("({} events like the next one were left out)", event.omitted_before);
-                    console.line(row("", &node, &kind, &text))?;
+impl Layout {
+    fn show(&self, events: &[Record], console: &mut Console<'_>) -> Outcome {
+        match self.format {
+            Format::Table => {
+                for event in events {
+                    let (node, kind) = (event.node.to_string(), printable(&event.kind));
+                    if event.omitted_before > 0 {
+                        let text = format!("({} events like the next one were left out)", event.omitted_before);
+                        console.line(self.row("", &node, &kind, &text))?;
+                    }
+                    let style =
+                        if event.is_warning && console.colours { AnsiColor::Red.on_default() } else { Style::new() };
+                    let row = self.row(&shown(event.time_ms, &self.zone), &node, &kind, &event.text());
+                    console.line(format_args!("{style}{row}{style:#}"))?;
                 }
-                let style =
-                    if event.is_warning && console.colours { AnsiColor::Red.on_default() } else { Style::new() };
-                console
-                    .line(format_args!("{style}{}{style:#}", row(&time(event.time_ms), &node, &kind, &event.text())))?;
+            }
+            Format::Json if self.is_following => {
+                for event in events {
+                    console.line(Value::from_iter(COLUMNS.into_iter().zip(values(event))))?;
+                }
+            }
+            Format::Yaml if self.is_following && events.is_empty() => {}
+            Format::Json | Format::Yaml => {
+                let mut report = Report::new(&COLUMNS);
+                events.iter().for_each(|event| report.push(values(event)));
+                console.text(report.show(self.format, false))?;
             }
         }
-        Format::Json if is_following => {
-            for event in events {
-                console.line(Value::from_iter(COLUMNS.into_iter().zip(values(event))))?;
-            }
-        }
-        Format::Yaml if is_following && events.is_empty() => {}
-        Format::Json | Format::Yaml => {
-            let mut report = Report::new(&COLUMNS);
-            events.iter().for_each(|event| report.push(values(event)));
-            console.text(report.show(format, false))?;
-        }
+        Ok(())
     }
-    Ok(())
-}
 
-/// The widths are fixed, so that followed lines align too.
-fn row(time: &str, node: &str, kind: &str, text: &str) -> String {
-    format!("{time:<24}  {node:>4}  {kind:<22}  {text}")
+    fn row(&self, time: &str, node: &str, kind: &str, text: &str) -> String {
+        let (time_width, kind_width) = (self.time_width, self.kind_width);
+        format!("{time:<time_width$}  {node:>4}  {kind:<kind_width$}  {text}")
+    }
 }
 
 fn values(event: &Record) -> Vec<Value> {
     vec![
-        json!(time(event.time_ms)),
+        json!(shown(event.time_ms, &TimeZone::UTC)),
         json!(event.node),
         json!(event.kind),
         json!(event.category),
@@ -181,49 +200,4 @@ fn values(event: &Record) -> Vec<Value> {
         json!(event.details),
         json!(event.omitted_before),
     ]
-}
-
-fn time(ms: i64) -> String {
-    Timestamp::from_millisecond(ms).map_or_else(|_| ms.to_string(), |time| format!("{time:.3}"))
-}
-
-fn when(text: &str) -> Result<When, String> {
-    let time_of_day = ["%H:%M", "%H:%M:%S"].into_iter().find_map(|format| Time::strptime(format, text).ok());
-    match (time_of_day, place(text)) {
-        (Some(time), _) => Ok(When::TimeOfDay(time.duration_since(Time::midnight()).as_secs() * 1000)),
-        (None, Ok(Place::Time(ms @ 0..))) => Ok(When::At(ms)),
-        _ => Err("expected an age such as 2h, a time of day in UTC such as 03:10, or a date such as 2025-01-31 or \
-                  2025-01-31T03:10+01:00"
-            .to_owned()),
-    }
-}
-
-/// A time of day is its last occurrence. As the end of a period, it is the first one after the start.
-fn period(since: Option<When>, until: Option<When>, now_ms: i64) -> (Option<i64>, Option<i64>) {
-    let last_until = |when, limit_ms: i64| match when {
-        When::At(ms) => ms,
-        When::TimeOfDay(ms) => limit_ms - (limit_ms - ms).rem_euclid(DAY_MS),
-    };
-    let since_ms = since.map(|since| last_until(since, now_ms));
-    (since_ms, until.map(|until| last_until(until, since_ms.map_or(now_ms, |since_ms| since_ms + DAY_MS))))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// At 03:12 on January 2, 1970.
-    fn check(since: &str, until: &str) -> String {
-        let (since, until) = period(when(since).ok(), when(until).ok(), DAY_MS + 192 * 60_000);
-        [since, until].map(|ms| ms.map_or("-".to_owned(), |ms| time(ms)[8..19].to_owned())).join(" ")
-    }
-
-    #[test]
-    fn a_time_of_day_is_the_last_one_and_a_period_runs_forward() {
-        assert_eq!(check("03:10", "03:15:30"), "02T03:10:00 02T03:15:30");
-        assert_eq!(check("23:00", "1:00"), "01T23:00:00 02T01:00:00");
-        assert_eq!(check("", "03:15"), "- 01T03:15:00");
-        assert_eq!(check("1970-01-01", "1970-01-01T03:00+01:00"), "01T00:00:00 01T02:00:00");
-        assert_eq!(check("earliest", "12"), "- -");
-    }
 }

@@ -484,6 +484,7 @@ impl ActiveController {
         match event {
             Event::SessionReset(broker_id) => self.probe(image, broker_id, true),
             Event::BrokerDown(broker_id, broker_epoch) => {
+                tracing::warn!(target: LOG_TARGET, %broker_id, %broker_epoch, "the broker's process is dead");
                 let records = self.controller.on_broker_down(image, broker_id, broker_epoch);
                 let explained = self.controller.explain(image, Trigger::BrokerDown, &records);
                 self.propose_if_any(term, records).await?;

@@ -89,7 +89,7 @@ impl Partition {
                 if let Some(missing_from) = state.missing_from().filter(|_| !mutation::is_off("keep-committed")) {
                     leader.on_first_records_missing(missing_from, now_ms);
                 }
-                tracing::info!(
+                tracing::debug!(
                     partition = %self.name, %leader_epoch, log_end_offset = %offsets.log_end_offset,
                     high_watermark = %offsets.high_watermark, "leading"
                 );
@@ -120,7 +120,7 @@ impl Partition {
         {
             return;
         }
-        tracing::info!(
+        tracing::debug!(
             partition = %self.name, leader = leader.map(BrokerId::value), %leader_epoch, "following"
         );
         self.repair_last_epoch(&mut state, leader_epoch);

@@ -1,6 +1,7 @@
 //! Records denials and administrative changes, as events and in the audit log.
 //!
-//! The audit log has a line for each single change, which its subscriber writes before the request is answered.
+//! The audit log has a line for each single change, which its subscriber writes before the request is answered. It
+//! does not pass through the node's history of events, which merges changes and thins out storms.
 
 pub mod change;
 pub mod changes;
@@ -73,7 +74,9 @@ impl<'a> PendingChange<'a> {
         for change in changes.iter().filter(|_| self.is_audited) {
             let Some(description) = change.description.as_deref() else { continue };
             if change.error_code == ErrorCode::None.code() {
-                event!(origin, change = description, outcome = "OK", "changed");
+                let [before, after] = change.before_and_after();
+                let (before, after) = (before.as_deref(), after.as_deref());
+                event!(origin, change = description, before, after, outcome = "OK", "changed");
             } else {
                 event!(origin, change = description, outcome = error_name(change.error_code), "change failed");
             }

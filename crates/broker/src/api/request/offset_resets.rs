@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use futures::future::join;
 use vltava_coordinator::Outcome;
 use vltava_protocol::make;
 use vltava_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
@@ -29,22 +30,33 @@ pub async fn observe<F: Future<Output = Outcome<OffsetCommitResponse>>>(
     });
     let group = request.group_id.clone();
     let asked = make!(OffsetFetchRequestGroup { group_id: group.clone(), topics: Some(topics.collect()) });
-    let fetched = context.broker.groups.offset_fetch(asked).await.map(|group| group.topics).unwrap_or_default();
-    let mut offsets = BTreeMap::new();
-    for topic in &fetched {
+    let mut new_offsets = BTreeMap::new();
+    for topic in &request.topics {
+        let offsets = topic.partitions.iter().map(|it| (it.partition_index, it.committed_offset));
+        new_offsets.insert(topic.name.clone(), BTreeMap::from_iter(offsets));
+    }
+    // The coordinator reads the offsets just before it changes them. The fetch waits only for the group's earlier
+    // records, so it ends before a successful commit does.
+    let (fetched, response) = join(context.broker.groups.offset_fetch(asked), commit(request)).await;
+    let response = response?;
+    let Ok(fetched) = fetched else { return Ok(response) };
+    let mut old_offsets = BTreeMap::new();
+    for topic in &fetched.topics {
         let committed = topic.partitions.iter().filter(|it| it.committed_offset >= 0);
-        offsets.extend(committed.map(|it| ((topic.name.as_str(), it.partition_index), it.committed_offset)));
+        old_offsets.extend(committed.map(|it| ((topic.name.as_str(), it.partition_index), it.committed_offset)));
     }
     let mut changes = vec![];
-    let action = format!("reset offsets of group {:.249} for", group.as_str());
-    for topic in &request.topics {
-        for partition in &topic.partitions {
-            let (index, after) = (partition.partition_index, partition.committed_offset);
-            let before = offsets.get(&(topic.name.as_str(), index)).copied();
-            if is_reset(context.client_id.unwrap_or_default(), before, after) {
+    for topic in &response.topics {
+        for result in topic.partitions.iter().filter(|result| result.error_code == ErrorCode::None.code()) {
+            let index = result.partition_index;
+            let before = old_offsets.get(&(topic.name.as_str(), index)).copied();
+            let after = new_offsets.get(&topic.name).and_then(|offsets| offsets.get(&index));
+            if let Some(after) = after.filter(|after| is_reset(context.client_id.unwrap_or_default(), before, **after))
+            {
+                let action = format!("reset offsets of group {:.249} for", group.as_str());
                 let change = Change::unaudited(OFFSETS_RESET, String::new(), ErrorCode::None.code());
-                let before = before.map_or("none".to_owned(), |offset| offset.to_string());
                 let change = change.of_partition(&action, &topic.name, index).of_group(&group);
+                let before = before.map_or("none".to_owned(), |offset| offset.to_string());
                 changes.push(change.with_value(
                     format_args!("partition {index}:"),
                     Some(before),
@@ -53,11 +65,7 @@ pub async fn observe<F: Future<Output = Outcome<OffsetCommitResponse>>>(
             }
         }
     }
-    let response = commit(request).await?;
-    let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
-    if results.any(|result| result.error_code == ErrorCode::None.code()) {
-        context.record_changes(&changes);
-    }
+    context.record_changes(&changes);
     Ok(response)
 }
 

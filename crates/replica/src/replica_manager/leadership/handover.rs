@@ -62,7 +62,7 @@ impl Handovers {
             let topic = image.topic_name(id.topic_id).unwrap_or_default();
             event = event.with_topic(topic, [id.partition]);
             let partition = format!("{topic}-{}", id.partition);
-            tracing::warn!(target: LOG_TARGET, %partition, "handed over the leadership: {reason}");
+            tracing::debug!(target: LOG_TARGET, %partition, "handed over the leadership: {reason}");
         }
         if !event.topics.is_empty() {
             emit(event);

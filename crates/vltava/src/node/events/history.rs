@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
-use vltava_admin::events::{Page, Record, Request};
+use vltava_admin::events::{Page, Record, Request, rounded_duration};
 use vltava_host::rate::TokenBucket;
 
 /// A subject is large if it has more than this fraction of its category's share, in more than [`MIN_THINNED`] events.
@@ -23,6 +23,9 @@ const KEPT_RATE: (Duration, u32) = (Duration::from_secs(1), 2000);
 const LOGGED_RATE: (Duration, u32) = (Duration::from_secs(10), 50);
 /// For all subjects of a category together.
 const CATEGORY_LOGGED_RATE: (Duration, u32) = (Duration::from_millis(100), 1000);
+
+/// After a longer pause, a repeated failure is shown again.
+const MAX_FOLDED_PAUSE_MS: u64 = 15 * 60_000;
 
 const MAX_PAGE_EVENTS: usize = 1000;
 const MAX_PAGE_BYTES: usize = 1 << 20;
@@ -142,14 +145,32 @@ impl Snapshot {
         self.entries.retain(|(entry, _)| request.before.is_none_or(|before| entry.record.sequence < before));
         self.entries.sort_unstable_by_key(|(entry, _)| entry.record.sequence);
         let mut page = Page { latest: self.latest, dropped_until_ms: self.dropped_until_ms, ..Page::default() };
-        let mut bytes = 0;
+        // For each event of the page, how many it stands for, and the time of the first.
+        let mut repeats: Vec<(u64, i64)> = vec![];
+        let (mut places, mut bytes) = (BTreeMap::<_, usize>::new(), 0);
         for (entry, omitted_before) in self.entries.iter().rev().filter(|(it, _)| request.filter.matches(&it.record)) {
+            let record = &entry.record;
+            let text = (&record.message, &record.topics, &record.group, &record.transactional_id);
+            if let Some(&place) = places.get(&text)
+                && repeats[place].1.abs_diff(record.time_ms) <= MAX_FOLDED_PAUSE_MS
+            {
+                repeats[place] = (repeats[place].0 + 1, record.time_ms);
+                page.events[place].omitted_before += omitted_before;
+                continue;
+            }
             if page.events.len() == request.limit.clamp(1, MAX_PAGE_EVENTS) || MAX_PAGE_BYTES <= bytes {
-                page.next = page.events.last().map(|last| last.sequence);
+                page.next = Some(record.sequence.saturating_add(1));
                 break;
             }
-            bytes += entry.record.size();
-            page.events.push(Record { omitted_before: *omitted_before, ..entry.record.clone() });
+            if request.folds_repeats && is_failure_of_client(record) {
+                places.insert(text, page.events.len());
+            }
+            bytes += record.size();
+            repeats.push((1, record.time_ms));
+            page.events.push(Record { omitted_before: *omitted_before, ..record.clone() });
+        }
+        for (event, (count, first_ms)) in page.events.iter_mut().zip(repeats).filter(|(_, (count, _))| *count > 1) {
+            event.message += &format!("; {count} times in {}", rounded_duration(event.time_ms.abs_diff(first_ms)));
         }
         page
     }
@@ -210,6 +231,12 @@ fn budget(category: &str) -> usize {
         "client" => 1024 << 10,
         _ => 512 << 10,
     }
+}
+
+/// The order of all other events matters, so they are never folded.
+fn is_failure_of_client(record: &Record) -> bool {
+    matches!(record.category.as_str(), "client" | "transaction")
+        || matches!(record.kind.as_str(), "change-failed" | "group-member-refused")
 }
 
 /// What a storm of this event would have in common.
@@ -294,6 +321,25 @@ mod tests {
         assert_eq!(node.events(&format!("g{until_ms}")).len(), 0);
         assert_eq!(node.events(&format!("g{}", until_ms + 1)).len(), 1);
         assert_eq!(node.0.shares["change"].subjects.len(), 1);
+    }
+
+    #[test]
+    fn repeated_failures_fold_until_a_pause_and_hide_nothing() {
+        let mut node = Node::new();
+        let mut record = |category: &str, message: &str, time_ms| {
+            let (category, message) = (category.to_owned(), message.to_owned());
+            node.0.record("tested", Record { category, message, time_ms, ..Record::default() }, node.1);
+        };
+        record("client", "denied", 0);
+        for second in 0..=300 {
+            record("client", "denied", HOUR_MS + second * 1000);
+            if second % 200 == 10 {
+                record("cluster", "fenced", HOUR_MS + second * 1000);
+            }
+        }
+        let page = node.0.snapshot(0).page(&Request { limit: 4, folds_repeats: true, ..Request::default() });
+        let messages = Vec::from_iter(page.events.iter().map(|event| event.message.as_str()));
+        assert_eq!((messages, page.next), (vec!["denied; 301 times in 5 min", "fenced", "fenced", "denied"], None));
     }
 
     #[test]

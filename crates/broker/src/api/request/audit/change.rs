@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::ops::Range;
 
+use vltava_admin_messages::events::rounded_duration;
 use vltava_protocol::messages::{StrBytes, error_name};
 use vltava_types::event::{Category, Event, EventKind};
 use vltava_types::{BrokerId, ErrorCode, PartitionIndex};
@@ -37,6 +39,9 @@ const ROUTINE_ERRORS: [ErrorCode; 5] = [
 
 /// Beyond this many events about a request's topics, the rest are joined without their values.
 const MAX_EVENTS_WITH_VALUES: usize = 50;
+
+/// The times that are also shown in a larger unit. Longer ones stand for "never".
+const WORDED_MS: Range<u64> = 1000..1 << 42;
 
 /// One change that a request asked for, and its outcome. It never contains a secret.
 pub struct Change {
@@ -107,6 +112,10 @@ impl Change {
         self
     }
 
+    pub(super) fn before_and_after(&self) -> [Option<String>; 2] {
+        before_and_after(self.values.iter())
+    }
+
     fn event(&self, topics: &Topics<'_>, values: &[&Value]) -> Option<Event> {
         let (mut kind, mut message, mut outcome) = (self.kind?, self.action.clone(), "OK");
         match topics.first_key_value() {
@@ -120,25 +129,44 @@ impl Change {
             let is_open = self.error_code == ErrorCode::RequestTimedOut.code();
             message += &format!(" failed with {outcome}{}", if is_open { ", and may still take effect" } else { "" });
         }
-        let list = |show: fn(&Value) -> Option<String>| {
-            values.iter().filter_map(|value| show(value)).collect::<Vec<_>>().join(", ")
-        };
-        let changes = list(|Value { name, before, after }| match (before, after) {
-            (Some(before), Some(after)) => Some(format!("{name} {before} -> {after}")),
-            (Some(before), None) => Some(format!("{name} was {before}")),
-            (None, after) => Some(format!("{name} {}", after.as_ref()?)),
-        });
+        let changes = Vec::from_iter(values.iter().filter_map(|value| value.text())).join(", ");
         if !changes.is_empty() {
             message += &format!(" ({changes})");
         }
         let mut event = Event::new(kind, message).with_brokers(self.broker).with_detail("outcome", outcome);
         event.group = self.group.as_ref().map(ToString::to_string);
         event.topics = topics.iter().map(|(name, partitions)| ((*name).to_owned(), partitions.clone())).collect();
-        let before = list(|value| Some(format!("{}={}", value.name, value.before.as_ref()?)));
-        let after = list(|value| Some(format!("{}={}", value.name, value.after.as_ref()?)));
-        event.details.extend([("before", before), ("after", after)].into_iter().filter(|(_, list)| !list.is_empty()));
+        let [before, after] = before_and_after(values.iter().copied());
+        event.details.extend(before.map(|list| ("before", list)).into_iter().chain(after.map(|list| ("after", list))));
         Some(event)
     }
+}
+
+impl Value {
+    fn text(&self) -> Option<String> {
+        let Self { name, before, after } = self;
+        let text = match (before, after) {
+            (Some(before), Some(after)) => format!("{name} {before} -> {after}"),
+            (Some(before), None) => format!("{name} was {before}"),
+            (None, after) => format!("{name} {}", after.as_ref()?),
+        };
+        let words = Vec::from_iter(before.iter().chain(after).filter_map(|value| value.split(' ').next()));
+        let duration = |word: &str| word.parse().ok().filter(|ms| WORDED_MS.contains(ms)).map(rounded_duration);
+        if !name.ends_with(".ms") || words.iter().all(|word| duration(word).is_none()) {
+            return Some(text);
+        }
+        let durations = Vec::from_iter(words.into_iter().map(|word| duration(word).unwrap_or_else(|| word.to_owned())));
+        Some(format!("{text} ({})", durations.join(" -> ")))
+    }
+}
+
+/// Lists such as `retention.ms=60000, segment.ms=1000`.
+fn before_and_after<'a>(values: impl Iterator<Item = &'a Value> + Clone) -> [Option<String>; 2] {
+    let list = |side: fn(&Value) -> &Option<String>| {
+        let entries = values.clone().filter_map(|value| Some(format!("{}={}", value.name, side(value).as_ref()?)));
+        Some(Vec::from_iter(entries).join(", ")).filter(|list| !list.is_empty())
+    };
+    [list(|value| &value.before), list(|value| &value.after)]
 }
 
 /// The events of one request, without its sender. Topics with the same change share an event.
