@@ -121,22 +121,26 @@ def test_listings_avoid_the_delete_markers_of_claims_and_still_find_a_second_wri
     assert_logged(cluster, "another cluster from the same disks", bucket.secrets)
 
 
-def test_googles_variable_names_the_key_file(serve, start, tmp_path, monkeypatch):
-    """A service account signs its own token. If the variable were ignored, gcloud's file would be used and refused, so
-    the broker has no reason to look for a metadata server."""
+@pytest.mark.parametrize("named", ["key.json", long("missing.json"), "federation.json"])
+def test_googles_variable_comes_before_gclouds_file_if_it_names_a_key(serve, start, tmp_path, monkeypatch, named):
+    """A service account signs its own token. gcloud's file always has a key, so the broker has no reason to look for a
+    metadata server. The bucket accepts only the key that the broker should choose."""
     bucket = serve(MockGcs())
     escaped = bucket.settings.pop("vltava.remote.storage.gcs.service.account.key")
     key = json.loads(escaped.replace("\\\\", "\\")) | {"type": "service_account"}
     key["token_uri"] = f"http://127.0.0.1:{bucket.port}/token"
     (tmp_path / "key.json").write_text(json.dumps(key))
+    (tmp_path / "federation.json").write_text(json.dumps({"type": "external_account", "token_url": key["token_uri"]}))
     gcloud = tmp_path / ".config/gcloud/application_default_credentials.json"
     gcloud.parent.mkdir(parents=True)
-    gcloud.write_text(json.dumps(key | {"client_email": "other@project.test"}))
+    gcloud.write_text(json.dumps(key | ({"client_email": "other@project.test"} if named == "key.json" else {})))
     monkeypatch.setenv("HOME", str(tmp_path))
-    monkeypatch.setenv("GOOGLE_APPLICATION_CREDENTIALS", str(tmp_path / "key.json"))
+    monkeypatch.setenv("GOOGLE_APPLICATION_CREDENTIALS", str(tmp_path / named))
     for name in ("GCE_METADATA_HOST", "GCE_METADATA_IP"):
         monkeypatch.setenv(name, f"127.0.0.1:{bucket.port}")
-    offloaded(start(bucket, **store_settings({"instance.credentials.enable": "true"}))).assert_readable()
+    cluster = start(bucket, **store_settings({"instance.credentials.enable": "true"}))
+    offloaded(cluster).assert_readable()
+    assert ("ignoring GOOGLE_APPLICATION_CREDENTIALS" in cluster.broker(1).log_text()) == (named != "key.json")
 
 
 @pytest.mark.long

@@ -47,8 +47,6 @@ pub enum ConnectError {
     InvalidGcsKey,
     #[error("cannot use application_default_credentials.json in ~/.config/gcloud")]
     InvalidGcloudCredentials,
-    #[error("GOOGLE_APPLICATION_CREDENTIALS must name a readable key file of a service account or a user, or be unset")]
-    InvalidGoogleCredentialsFile,
     #[error("a gs:// URL needs {GCS_KEY}, or {INSTANCE_CREDENTIALS}=true")]
     MissingGcsCredentials,
     #[error("{INSTANCE_CREDENTIALS}=true cannot be combined with {GCS_KEY}")]
