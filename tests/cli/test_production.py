@@ -17,7 +17,7 @@ def test_the_advice_on_replication_and_commit_times(tmp_path):
 
         notes = [row["problem"].split()[0] for row in shell.rows("doctor", code=None) if row["severity"] == "note"]
         assert notes == ["default.replication.factor", "min.insync.replicas"]
-        assert "ok        replication: the cluster outlasts" in shell.run("doctor --production", code=3).stdout
+        assert "ok        replication: there are enough nodes" in shell.run("doctor --production", code=3).stdout
         assert [row["severity"] for row in items("security")] == ["warning"] * 3
 
         (unmeasured,) = items("commit-times")
@@ -29,6 +29,7 @@ def test_the_advice_on_replication_and_commit_times(tmp_path):
 
         shell.run("topics create t -c min.insync.replicas=1 -c unclean.leader.election.enable=true")
         commands = wait_for("the topic's items", lambda: len(found := items("replication")) == 6 and found)
+        assert commands[-1]["problem"].startswith("min.insync.replicas is 1"), "topics are repaired before the defaults"
         for row in commands:
             if row["command"]:
                 shell.run(shlex.join(shlex.split(row["command"])[1:-2]))

@@ -31,7 +31,7 @@ pub fn single_copies(facts: &Facts) -> Vec<Finding> {
             unreplicated,
             Severity::Note,
             "replica",
-            "Add replicas with `vltava reassign move TOPIC PARTITION --replicas BROKERS`.",
+            "Add replicas with `vltava topics set-replication-factor TOPIC FACTOR`.",
         ),
     ];
     let findings =
@@ -61,7 +61,7 @@ pub fn no_spare_replica(facts: &Facts) -> Vec<Finding> {
     }
     let problem =
         format!("min.insync.replicas needs every replica, so one restart stops acks=all writes: {}", some_of(topics));
-    let fix = "Add replicas with `vltava reassign move TOPIC PARTITION --replicas BROKERS`. Or lower min.insync.replicas, \
+    let fix = "Add replicas with `vltava topics set-replication-factor TOPIC FACTOR`. Or lower min.insync.replicas, \
                so that fewer copies acknowledge a write. `vltava brokers can-stop ID` lists all topics that need a broker.";
     vec![Finding::new(Severity::Note, Check::Partitions, problem, fix)]
 }

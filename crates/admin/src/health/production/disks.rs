@@ -31,7 +31,7 @@ pub fn items(facts: &Facts) -> Vec<Item> {
         let fix = format!(
             "Run the doctor again when producers have written there. To write now, run `vltava topics create commit-test \
              --partitions 12 --replication-factor {}`, `vltava perf produce commit-test --records 1000 --rate 200` and \
-             `vltava topics delete commit-test`.",
+             `vltava topics delete commit-test`, with the doctor's connection options.",
             facts.brokers.len()
         );
         items.push(Item::unknown(format!("too few commits since the broker's start: {}", some_of(unmeasured)), fix));

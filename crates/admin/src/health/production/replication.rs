@@ -22,8 +22,9 @@ pub fn items(facts: &Facts) -> Vec<Item> {
             "Add nodes, and run the doctor again; see docs/operate/quorum.md#changing-the-voters.",
         )];
     }
-    let size = Item::pass(format!("the cluster outlasts the loss of a node ({size})"));
-    [vec![size], defaults(facts), topics(facts)].concat()
+    let size = Item::pass(format!("there are enough nodes to lose one ({size})"));
+    // The advice on the defaults restarts nodes and raises the minimum, which stops topics that have too few replicas.
+    [vec![size], topics(facts), defaults(facts)].concat()
 }
 
 fn defaults(facts: &Facts) -> Vec<Item> {
