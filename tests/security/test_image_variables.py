@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import ssl
 import subprocess
 from pathlib import Path
 
@@ -200,3 +201,9 @@ def test_bitnamis_stores_are_found(cluster, tmp_path, authority, kind, variables
 
     assert is_served("alice")
     assert is_served(None) != needs_certificate
+    if "KAFKA_TLS_TYPE" in variables:
+        renewed = authority.issue("node-2")
+        shutil.copyfile(renewed.key, tmp_path / "certs/kafka.keystore.key")
+        shutil.copyfile(renewed.certificate, tmp_path / "certs/kafka.keystore.pem")
+        expected = renewed.certificate.read_text()
+        wait_for("the renewed certificate", lambda: ssl.get_server_certificate(("127.0.0.1", port)) == expected)

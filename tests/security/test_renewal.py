@@ -11,8 +11,10 @@ from test_nodes import introduce
 from harness import certificates, doctor, secure
 from harness.certificates import Authority, Identity
 from harness.connect import TIMEOUT, Worker
-from harness.processes import Broker, Cluster, free_ports, wait_for
+from harness.processes import Broker, Cluster, Home, free_ports, wait_for
 from harness.secure import Access, SecureCluster
+
+OWN_NAMES = "vm1.example+*.example+localhost+127.0.0.1"
 
 
 class Holder(Access):
@@ -30,14 +32,14 @@ class Holder(Access):
 
 
 @pytest.mark.parametrize(("listed", "admitted", "refused"), [
-    ("User:", ["kafka-1.example+localhost", "kafka-1.example+added.example", "kafka-7.example", "127.0.0.1"],
-     ["shop.example", "shop.example+localhost", "shop-7.example"]),
-    ("DNS:other.example", ["other.example", "kafka-1.example"], ["kafka-7.example"]),
+    ("User:", [OWN_NAMES],
+     ["shop.example", "shop.example+localhost+127.0.0.1", "shop.example+vm1.example", "*.example", "vm7.example"]),
+    ("DNS:other.example", [OWN_NAMES, "other.example"], ["vm1.example"]),
 ])
 def test_a_certificate_without_a_subject_is_a_node_only_by_its_names(tmp_path, nodes, listed, admitted, refused):
     cluster = SecureCluster(tmp_path, 1, "SSL", vltava_node_principals=listed)
     node = cluster.brokers[0]
-    secure.key_store(node).write_bytes(Holder("SSL", "kafka-1.example+localhost").identity.key_store().read_bytes())
+    secure.key_store(node).write_bytes(Holder("SSL", OWN_NAMES).identity.key_store().read_bytes())
     nodes.append(node)
     cluster.start()
     for names in admitted:
@@ -45,6 +47,23 @@ def test_a_certificate_without_a_subject_is_a_node_only_by_its_names(tmp_path, n
     for names in refused:
         refusal = Holder("SSL", names).refusal(node)
         assert f"DNS:{names.split('+')[0]}" in refusal and "vltava.node.principals" in refusal
+
+
+@pytest.mark.long
+def test_nodes_with_their_own_certificates_are_known_by_their_hosts(tmp_path, nodes, authority):
+    cluster = Cluster(tmp_path, 3, homes=[Home(f"127.0.0.{number}") for number in (2, 3, 4)])
+    for node in cluster.nodes:
+        identity = authority.issue(f"unnamed-{node.node_id}", "/", [node.home.host, f"vm{node.node_id}.example"])
+        node.settings |= identity.settings() | authority.settings() | {
+            "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:SSL",
+            "ssl.client.auth": "required",
+        }
+    nodes += cluster.nodes
+    cluster.start().destroy()
+    for node in cluster.nodes:
+        node.settings["vltava.node.principals"] = "DNS:vm1.example;DNS:vm2.example"
+        node.start()
+    wait_for("the list to replace the hosts", lambda: "is not a node" in cluster.broker(3).log_text(), 60)
 
 
 def publish(node: Broker, authority: Authority, key: Path | None = None) -> None:

@@ -16,7 +16,7 @@ use vltava_security::sasl::scram::{INITIAL_USERS, InitialUser};
 use vltava_security::sasl::{self, JaasFile, ScramCredential};
 use vltava_security::tls::{self, CertificateInfo};
 
-use crate::config::{BrokerConfig, CONSOLE_LISTENER_NAME, HostPort, NodeListener, SecurityProtocol};
+use crate::config::{BrokerConfig, CONSOLE_LISTENER_NAME, NodeListener, SecurityProtocol};
 
 /// How soon after a reload or a refusal this node tries a handshake with other nodes.
 const PROBE_INTERVAL: Duration = Duration::from_secs(3);
@@ -69,6 +69,12 @@ impl Security {
         }
         let console = console_tls(config)?.filter(|_| !listeners.contains_key(CONSOLE_LISTENER_NAME));
         Ok(Self { config: config.clone(), node_listeners, listeners, credentials, console, images: Arc::default() })
+    }
+
+    /// The settings that this was loaded from.
+    #[must_use]
+    pub const fn config(&self) -> &BrokerConfig {
+        &self.config
     }
 
     /// Makes this the identity of the process towards other nodes. Call it before the first connection is opened.
@@ -209,13 +215,14 @@ impl Security {
     }
 
     fn node_hosts(&self) -> FindHosts {
-        let (images, quorum) = (Arc::clone(&self.images), &self.config.quorum);
-        let configured = quorum.voters.values().chain(&quorum.bootstrap_servers).chain([&self.config.peer.advertised]);
-        let configured: Vec<HostPort> = configured.cloned().collect();
+        let (images, quorum, own_id) = (Arc::clone(&self.images), &self.config.quorum, self.config.node_id);
+        let voters = quorum.voters.iter().filter(|(id, _)| **id != own_id).map(|(_, address)| address);
+        let servers = quorum.bootstrap_servers.iter().filter(|address| **address != self.config.peer.advertised);
+        let configured: Vec<_> = voters.chain(servers).map(|address| address.host.clone()).collect();
         Arc::new(move || {
             let image = images.get().map(|images| Arc::clone(&images.borrow()));
-            let registered = image.iter().flat_map(|image| image.brokers.values()).map(|broker| &broker.peer.host);
-            configured.iter().map(|address| &address.host).chain(registered).cloned().collect()
+            let others = image.iter().flat_map(|image| image.brokers.values()).filter(|node| node.broker_id != own_id);
+            configured.iter().chain(others.map(|node| &node.peer.host)).cloned().collect()
         })
     }
 

@@ -43,7 +43,7 @@ const MAX_SHOWN_NAMES: usize = 4;
 /// Finds a SCRAM user other than the node's own.
 pub type FindScramUser = Arc<dyn Fn(ScramMechanism, &str) -> Option<ScramCredential> + Send + Sync>;
 
-/// The hosts at which the known nodes serve other nodes.
+/// The hosts of the other nodes, as far as this one knows them.
 pub type FindHosts = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
 
 /// Authenticates and admits the connections of other nodes on one listener. Cheap to clone.
@@ -200,7 +200,7 @@ impl Gate {
         };
         let certificate = certificate_names(connection);
         let failure = match authenticated {
-            Ok(principal) => match nodes.admit(&principal, certificate, from, &self.listener).await {
+            Ok(principal) => match nodes.admit(&principal, certificate, &self.listener).await {
                 Ok(()) => {
                     tracing::debug!(listener = self.listener.name(), %from, %principal, "a node has logged in");
                     return Message::Accepted.write(connection).await;
@@ -254,14 +254,13 @@ impl Nodes {
         &self,
         principal: &Principal,
         certificate: Option<Names>,
-        from: SocketAddr,
         listener: &SecuredListener,
     ) -> Result<(), String> {
         let is_known = self.contains(principal, listener).await;
         // A mapping rule may also leave nothing of a subject.
         let unnamed = certificate.filter(|names| names.subject.is_empty() || principal.name().is_empty());
         match (unnamed, listener.tls().filter(|_| listener.sasl().is_none())) {
-            (Some(peer), Some(tls)) => self.admit_unnamed(&peer, from, is_known, tls),
+            (Some(peer), Some(tls)) => self.admit_unnamed(&peer, is_known, tls),
             _ if is_known => Ok(()),
             _ if *principal == Principal::anonymous() => Err("a node must present a client certificate".to_owned()),
             _ => Err(format!(
@@ -272,10 +271,9 @@ impl Nodes {
     }
 
     /// `is_known` is whether the principal that all such certificates share is that of a node.
-    fn admit_unnamed(&self, peer: &Names, from: SocketAddr, is_known: bool, tls: &tls::Acceptor) -> Result<(), String> {
+    fn admit_unnamed(&self, peer: &Names, is_known: bool, tls: &tls::Acceptor) -> Result<(), String> {
         let (own, hosts) = (tls.names(), (self.find_hosts)());
-        let is_peer_local = from.ip().to_canonical().is_loopback();
-        let names = NodeNames { own: &own.alternatives, listed: &self.listed, hosts: &hosts, is_peer_local };
+        let names = NodeNames { own: &own.alternatives, listed: &self.listed, hosts: &hosts };
         let has_own_subject = !peer.subject.is_empty() && peer.subject == own.subject;
         if names.lists(&peer.alternatives) || (is_known && (has_own_subject || names.recognizes(&peer.alternatives))) {
             return Ok(());

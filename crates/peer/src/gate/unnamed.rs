@@ -1,13 +1,16 @@
 //! Decides whether a certificate without a subject belongs to a node.
 //!
-//! All such certificates have the same principal, so only their alternative names tell a node from a client.
+//! All such certificates have the same principal, so only their alternative names tell a node from a client. A name that
+//! merely resembles a node's, or that the node's certificate has too, proves nothing.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 
 use vltava_security::tls::Names;
 
 const KINDS: [&str; 4] = ["DNS:", "IP:", "URI:", "email:"];
+
+/// Unrelated certificates share these names.
+const LOOPBACK: [&str; 3] = ["DNS:localhost", "IP:127.0.0.1", "IP:::1"];
 
 /// What this node knows about the names of nodes. Names are written as in [`Names::alternatives`].
 pub(super) struct NodeNames<'a> {
@@ -15,10 +18,8 @@ pub(super) struct NodeNames<'a> {
     pub own: &'a BTreeSet<String>,
     /// `vltava.node.principals`.
     pub listed: &'a BTreeSet<String>,
-    /// The hosts at which this node, the voters and the registered brokers serve other nodes.
+    /// The hosts of the other voters and registered brokers.
     pub hosts: &'a [String],
-    /// Whether the peer has connected from a loopback address.
-    pub is_peer_local: bool,
 }
 
 impl NodeNames<'_> {
@@ -32,40 +33,12 @@ impl NodeNames<'_> {
 
     /// Whether `peer` has the names of a node, although the operator has not listed them.
     pub fn recognizes(&self, peer: &BTreeSet<String>) -> bool {
-        if !peer.is_empty() && peer == self.own {
-            return true;
-        }
-        let hosts: Vec<_> = self.hosts.iter().map(|host| Names::of_host(host)).collect();
-        // A broker that is being added is not registered yet. An operator who lists names lists that broker's too.
         let has_list = self.listed.iter().any(|name| KINDS.iter().any(|kind| name.starts_with(kind)));
-        let series: Vec<_> =
-            hosts.iter().chain(self.own).filter(|_| !has_list).filter_map(|it| series_of(it)).collect();
-        peer.iter().any(|name| {
-            // Unrelated certificates share loopback names and the address of their administrator.
-            if is_loopback(name) || name.starts_with("email:") {
-                return self.is_peer_local && hosts.contains(name);
-            }
-            self.own.contains(name) || hosts.contains(name) || series_of(name).is_some_and(|its| series.contains(&its))
-        })
+        // The holder of such a name can already pose as that node to anyone who connects to it.
+        let mut hosts =
+            self.hosts.iter().map(|host| Names::of_host(host)).filter(|host| !LOOPBACK.contains(&host.as_str()));
+        (!peer.is_empty() && peer == self.own) || (!has_list && hosts.any(|host| peer.contains(&host)))
     }
-}
-
-fn is_loopback(name: &str) -> bool {
-    match name.split_once(':') {
-        Some(("DNS", host)) => host == "localhost" || host == "localhost.localdomain" || host.ends_with(".localhost"),
-        Some(("IP", address)) => address.parse().is_ok_and(|it: IpAddr| it.is_loopback() || it.is_unspecified()),
-        _ => false,
-    }
-}
-
-/// A DNS name without the number that ends its first label: `kafka-` and `example.com` for `kafka-2.example.com`.
-fn series_of(name: &str) -> Option<(&str, &str)> {
-    let host = name.strip_prefix("DNS:")?;
-    let (label, domain) = host.split_once('.').unwrap_or((host, ""));
-    let stem = label.trim_end_matches(|character: char| character.is_ascii_digit());
-    // Clouds name any machine after its address, as in `ip-10-0-1-5`.
-    let is_address = stem.split('-').filter(|part| part.parse::<u8>().is_ok()).count() >= 2;
-    (stem != label && !stem.is_empty() && !is_address).then_some((stem, domain))
 }
 
 #[cfg(test)]
@@ -74,26 +47,22 @@ mod tests {
 
     fn is_node(own: &str, listed: &str, peer: &str) -> bool {
         let set = |names: &str| names.split_whitespace().map(str::to_owned).collect::<BTreeSet<_>>();
-        let hosts = ["Kafka-0.nodes.team1.svc", "alpha.example", "ip-10-0-1-5.internal", "10.0.0.1", "localhost"];
-        let hosts = hosts.map(str::to_owned);
-        let names = NodeNames { own: &set(own), listed: &set(listed), hosts: &hosts, is_peer_local: false };
+        let hosts = ["VM2.example", "10.0.0.2", "localhost", "127.0.0.1"].map(str::to_owned);
+        let names = NodeNames { own: &set(own), listed: &set(listed), hosts: &hosts };
         names.lists(&set(peer)) || names.recognizes(&set(peer))
     }
 
     #[test]
     fn nodes_are_told_from_clients_by_their_names() {
-        let own = "DNS:*.nodes.team1.svc DNS:localhost IP:127.0.0.1 email:ops@example";
+        let own = "DNS:vm1.example DNS:*.example DNS:localhost IP:127.0.0.1 email:ops@example";
         for (peer, expected) in [
             (own, true),
-            ("DNS:*.nodes.team1.svc DNS:added.example", true),
-            ("DNS:alpha.example", true),
-            ("IP:10.0.0.1", true),
-            ("DNS:kafka-12.nodes.team1.svc", true),
-            ("DNS:kafka-1.nodes.team2.svc", false),
-            ("DNS:shop-0.nodes.team1.svc", false),
+            ("DNS:vm2.example URI:spiffe://example/kafka-2", true),
+            ("IP:10.0.0.2", true),
+            ("DNS:vm7.example", false),
+            ("IP:10.0.0.3", false),
             ("DNS:*.example", false),
-            ("DNS:ip-10-0-1-6.internal", false),
-            ("IP:10.0.0.2", false),
+            ("DNS:shop.example DNS:vm1.example", false),
             ("DNS:shop.example DNS:localhost IP:127.0.0.1 email:ops@example", false),
             ("", false),
         ] {
@@ -104,11 +73,10 @@ mod tests {
     }
 
     #[test]
-    fn a_list_of_names_replaces_the_numbered_series() {
+    fn a_list_of_names_replaces_the_hosts() {
         let listed = "DNS:Beta.example URI:spiffe://example/kafka";
         assert!(is_node("", listed, "DNS:beta.example"));
         assert!(is_node("", listed, "URI:spiffe://example/kafka"));
-        assert!(is_node("", listed, "DNS:kafka-0.nodes.team1.svc"));
-        assert!(!is_node("", listed, "DNS:kafka-1.nodes.team1.svc"));
+        assert!(!is_node("", listed, "DNS:vm2.example"));
     }
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use vltava_cli::text_file;
+use vltava_security::tls;
 
 use super::{MAX_FILE_BYTES, Variables, set_default};
 
@@ -48,8 +49,9 @@ pub fn fill_in(properties: &mut BTreeMap<String, String>, variables: &Variables<
             let key =
                 find("keystore.key").with_context(|| format!("{key_store} needs kafka.keystore.key beside it"))?;
             set_default(properties, "ssl.keystore.type", "PEM");
-            set_default(properties, "ssl.keystore.key", &text_file::read(&key, MAX_FILE_BYTES)?);
-            set_default(properties, "ssl.keystore.certificate.chain", &text_file::read(&key_store, MAX_FILE_BYTES)?);
+            for (setting, file) in [("ssl.keystore.key", key), ("ssl.keystore.certificate.chain", key_store)] {
+                set_default(properties, setting, &reloaded_pem(setting, &file)?);
+            }
         } else {
             set_default(properties, "ssl.keystore.location", &key_store);
         }
@@ -66,6 +68,18 @@ pub fn fill_in(properties: &mut BTreeMap<String, String>, variables: &Variables<
         }
     }
     Ok(warning)
+}
+
+/// The file's text, as a value of `setting` that follows the file.
+fn reloaded_pem(setting: &str, file: &str) -> anyhow::Result<String> {
+    let path = file.to_owned();
+    let read_again = move || {
+        if !Path::new(&path).is_file() {
+            return Err(format!("{path} is missing, or not a regular file"));
+        }
+        text_file::read(&path, MAX_FILE_BYTES).map_err(|error| error.to_string())
+    };
+    Ok(tls::follow_provider(setting, file, text_file::read(file, MAX_FILE_BYTES)?, read_again))
 }
 
 fn has_any<const N: usize>(properties: &BTreeMap<String, String>, names: [&str; N]) -> bool {
