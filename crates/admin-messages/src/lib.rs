@@ -16,4 +16,5 @@ pub mod redrive_checks;
 pub mod remedies;
 pub mod reports;
 pub mod rpc;
+pub mod setup;
 pub mod tiering;

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::elections::Election;
 use crate::remedies::Outage;
 use crate::rpc::Service;
+use crate::setup::Setup;
 
 /// Needs DescribeConfigs on the cluster.
 pub const REPORTS: Service = Service::new(0x5652, "this node does not report its health");
@@ -45,9 +46,15 @@ pub struct Report {
     /// Why partitions have no leader. Only the active controller knows that.
     #[serde(default)]
     pub elections: Vec<((String, i32), Election)>,
+    /// The troubles of clients, which are no fault of the node.
+    #[serde(default)]
+    pub client_notes: Vec<Problem>,
     /// Those in the key stores of all listeners.
     #[serde(default)]
     pub certificates: Vec<Certificate>,
+    /// Absent from the reports of older nodes.
+    #[serde(default)]
+    pub setup: Option<Setup>,
 }
 
 /// A certificate that a node presents.

@@ -9,11 +9,13 @@ mod collection;
 mod diagnosis;
 mod facts;
 mod finding;
+mod production;
 mod stopping;
 mod verdict;
 
 pub use collection::{MAX_TRANSACTION_AGE_SECONDS, Target, check_stop, collect};
 pub use facts::{Check, Facts};
 pub use finding::{Finding, Severity};
+pub use production::{Item, checklist};
 pub use stopping::{Effect, Harm, StopError, StopImpact};
 pub use verdict::Verdict;

@@ -59,4 +59,4 @@ pub mod tiering;
 pub mod topics;
 
 pub use notices::{Monitor, Notices};
-pub use vltava_admin_messages::{inventory, redrive_checks, remedies, reports};
+pub use vltava_admin_messages::{inventory, redrive_checks, remedies, reports, setup};

@@ -390,6 +390,13 @@ impl ReplicaManager {
         self.jobs.slow_disks.lacks_cpu()
     }
 
+    /// The durations of the latest flushes of each online log directory.
+    #[must_use]
+    pub fn latest_flushes(&self) -> Vec<(std::path::PathBuf, Vec<std::time::Duration>)> {
+        let online = self.log_dirs.timed_disks().filter(|(disk, _)| !disk.has_failed.load(Ordering::Acquire));
+        online.map(|(disk, timer)| (disk.log_dir.path().to_owned(), timer.latest())).collect()
+    }
+
     /// How many log directories flush much more slowly than the other replicas'.
     #[must_use]
     pub fn slow_log_dirs(&self) -> u64 {

@@ -23,6 +23,7 @@ mod preflight;
 mod quorum_contact;
 mod quorum_controller;
 mod reporter;
+mod setup;
 mod spare_controller;
 mod stopped;
 mod stuck_replicas;

@@ -21,7 +21,7 @@ ANSWERS = {
     "frozen_member": ("shop", "groups describe search", r"indexer-7.*session timeout"),
     "stuck_member": ("shop", "groups describe shipping", r"shipper-a.*has yet to rejoin"),
     "different_assignors": ("shop", "groups describe mailer", r"mailer-new.*cooperative-sticky.*range"),
-    "shared_instance_id": ("shop", "groups describe warehouse", r"warehouse-0.*FENCED_INSTANCE_ID"),
+    "shared_instance_id": ("shop", "groups describe warehouse", r"pod-a.*warehouse-0.*FENCED_INSTANCE_ID"),
     "producer_per_record": ("shop", "doctor", r"webhook.*producer"),
     "forgotten_quota": ("shop", "events --kind client", r"exporter.*throttled"),
     "large_records": ("shop", "doctor", r"uploader.*MESSAGE_TOO_LARGE"),
@@ -29,6 +29,7 @@ ANSWERS = {
     "short_retention": ("bank", "events --topic orders", r"User:bob.*604800000 -> 86400"),
     "deleted_topic": ("bank", "events --topic customers", r"User:alice at 127\.0\.0\.1.*delete topic customers"),
     "wrong_password": ("bank", "doctor", r"alice.*wrong password"),
+    "missing_acl_now": ("bank", "doctor", r"pricing.*denied by ACLs \(topic prices\): WRITE"),
     "missing_acl": ("bank", "events --topic prices", r"User:bob.*denied WRITE"),
     "wrong_advertised_port": ("laptop", "doctor", r"broker 1 .*advertised address"),
 }
@@ -44,7 +45,8 @@ class TestIncidents:
     @pytest.mark.parametrize(("site", "command", "cause"), ANSWERS.values(), ids=ANSWERS)
     def test_one_command_names_the_cause(self, sites, site, command, cause):
         def is_named():
-            return re.search(cause, run_vltava(*command.split(), *sites[site].options(), code=None).stdout)
+            done = run_vltava(*command.split(), *sites[site].options(), code=None)
+            return re.search(cause, done.stdout + done.stderr)
 
         wait_for(f"`{command}` to say {cause}", is_named, timeout=300, interval=3)
 

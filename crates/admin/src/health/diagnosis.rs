@@ -2,13 +2,14 @@
 
 mod backup;
 mod balancer;
+pub(super) mod defaults;
 mod groups;
 mod maintenance;
 mod nodes;
 mod partitions;
 mod rebalances;
 mod redundancy;
-mod reports;
+pub(super) mod reports;
 mod schemas;
 #[cfg(test)]
 mod tests;
@@ -41,6 +42,7 @@ pub fn diagnose(facts: &Facts) -> Vec<Finding> {
         redundancy::single_copies,
         redundancy::no_spare_replica,
         redundancy::racks,
+        defaults::findings,
         schemas::topic,
         partitions::transactions,
         rebalances::findings,
@@ -140,6 +142,9 @@ fn gaps(facts: &Facts) -> Vec<Finding> {
         let scope = if subjects.contains("") { String::new() } else { format!(" for {}", some_of(subjects)) };
         let (why, fix) = match cause {
             Cause::Denied(permission) => ("permission denied", format!("Run the doctor as a user with {permission}.")),
+            Cause::TimedOut if facts.brokers.values().any(|broker| broker.address_failure.is_some()) => {
+                ("no answer in time", "Fix the problems above, and run the doctor again.".to_owned())
+            }
             Cause::TimedOut => ("no answer in time", "Run the doctor with a longer --timeout.".to_owned()),
             Cause::Outage(outage) => (*outage, "Fix the problems above, and run the doctor again.".to_owned()),
             Cause::Failed(error) => (error.as_str(), "Run the doctor again.".to_owned()),

@@ -142,6 +142,7 @@ pub struct Broker {
     pub directories: Option<Vec<Directory>>,
     /// `vltava.disk.reserve.bytes`, or 0.
     pub reserve_bytes: i64,
+    pub defaults: Option<Defaults>,
     /// The names of the throttle rates that are set dynamically on this broker.
     pub throttles: Vec<String>,
     pub features: Option<BTreeMap<String, FeatureLevels>>,
@@ -149,6 +150,15 @@ pub struct Broker {
     pub queues: BTreeMap<String, ShareOffsets>,
     /// The streams groups that it coordinates and whose members have no tasks because of their topics.
     pub unready_streams_groups: Vec<String>,
+}
+
+/// What a broker applies to a topic that does not say otherwise.
+#[derive(Clone, Debug, Default)]
+pub struct Defaults {
+    pub replication_factor: usize,
+    pub min_insync_replicas: usize,
+    pub elects_unclean: bool,
+    pub uses_page_cache: bool,
 }
 
 #[derive(Clone, Debug, Default)]

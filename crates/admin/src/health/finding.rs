@@ -59,15 +59,9 @@ impl Finding {
         self
     }
 
-    /// A command line for a shell. Some of Kafka's tools take the connection's options before their subcommand.
+    /// A command line for a shell.
     pub fn command_line(&self, connection: &[String]) -> Option<String> {
-        let mut words = self.command.clone()?;
-        // add-controller takes a node's properties file in place of the client's.
-        let connection = if words.contains(&"--command-config".to_owned()) { &connection[..2] } else { connection };
-        let is_before_subcommand = ["kafka-metadata-quorum", "kafka-transactions"].contains(&words[0].as_str());
-        let place = if is_before_subcommand { 1 } else { words.iter().take_while(|word| *word != "--").count() };
-        words.splice(place..place, connection.iter().cloned());
-        Some(format!("vltava {}", shell_words(&words)))
+        Some(command_line(self.command.clone()?, connection))
     }
 }
 
@@ -80,6 +74,16 @@ impl Severity {
             Self::Note => "note",
         }
     }
+}
+
+/// Some of Kafka's tools take the connection's options before their subcommand.
+pub(super) fn command_line(mut words: Vec<String>, connection: &[String]) -> String {
+    // add-controller takes a node's properties file in place of the client's.
+    let connection = if words.contains(&"--command-config".to_owned()) { &connection[..2] } else { connection };
+    let is_before_subcommand = ["kafka-metadata-quorum", "kafka-transactions"].contains(&words[0].as_str());
+    let place = if is_before_subcommand { 1 } else { words.iter().take_while(|word| *word != "--").count() };
+    words.splice(place..place, connection.iter().cloned());
+    format!("vltava {}", shell_words(&words))
 }
 
 /// The words as a POSIX shell reads them.

@@ -10,14 +10,18 @@ pub struct Verdict {
     pub findings: Vec<Finding>,
     /// Whether the user lacks a permission that a check needs.
     pub has_denials: bool,
+    /// Whether a note is about a client in trouble.
+    pub has_client_notes: bool,
     is_quorum_lost: bool,
 }
 
 impl Verdict {
     pub fn of(facts: &Facts) -> Self {
+        let mut reports = facts.servers.iter().flat_map(|server| &server.report);
         Self {
             findings: diagnose(facts),
             has_denials: facts.gaps.iter().any(|gap| matches!(gap.cause, Cause::Denied(_))),
+            has_client_notes: reports.any(|node| !node.report.client_notes.is_empty()),
             is_quorum_lost: matches!(facts.quorum, Quorum::Lost),
         }
     }

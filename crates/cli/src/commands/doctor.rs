@@ -125,6 +125,7 @@ fn text(items: &[Item], connection: &[String], colours: bool) -> String {
 const fn closing(worst: Option<Severity>, verdict: &Verdict) -> &'static str {
     match worst {
         Some(_) => "",
+        None if verdict.has_client_notes => "No problem found in the cluster, but clients are in trouble.\n",
         None if verdict.has_denials => "No problem found.\n",
         None => "No problem found. All checks ran.\n",
     }

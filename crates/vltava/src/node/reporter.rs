@@ -50,7 +50,6 @@ impl Reporter {
             problems.push(Problem::warning("has no contact with a majority of the voters", fix));
         }
         problems.extend(view.security.problems());
-        problems.extend(view.broker.iter().flat_map(|running| running.broker.counters().client_problems()));
         problems.extend(errors(view, &image));
         let waits = view.quorum.election_waits();
         let outages = replicas.map(|replicas| outages(&image, view.node_id, replicas)).unwrap_or_default();
@@ -68,7 +67,9 @@ impl Reporter {
             now_ms: clock::now().value(),
             unready: view.health().problem,
             problems,
+            client_notes: view.broker.iter().flat_map(|running| running.broker.counters().client_notes()).collect(),
             certificates: certificates(view),
+            setup: Some(super::setup::describe(view)),
             ignored_configs: ignored_configs(view, &image),
             outages,
             log_ends: replicas.map(|replicas| log_ends(&image, view.node_id, replicas)).unwrap_or_default(),

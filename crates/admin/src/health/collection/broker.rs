@@ -9,6 +9,7 @@ use vltava_client::{Admin, AdminError, ApiError, ClientError, Connection};
 use vltava_host::net;
 use vltava_protocol::make;
 use vltava_protocol::messages::DescribeClusterRequest;
+use vltava_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use vltava_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use vltava_protocol::messages::describe_producers_response::ProducerState;
 use vltava_protocol::set_aside::decode_last_copies;
@@ -19,7 +20,7 @@ use super::{
     value,
 };
 use crate::health::Target;
-use crate::health::facts::{Broker, Cause, Check, Directory, Facts, Gap};
+use crate::health::facts::{Broker, Cause, Check, Defaults, Directory, Facts, Gap};
 use crate::moves::name;
 
 /// The checks that need every live broker to answer.
@@ -71,6 +72,7 @@ pub async fn visit(
     match broker_configs(&mut admin, Some(id)).await {
         Ok(configs) => {
             visit.broker.reserve_bytes = value(&configs, "vltava.disk.reserve.bytes").parse().unwrap_or(0);
+            visit.broker.defaults = defaults(&configs);
             visit.broker.throttles = throttle_rates(&configs, DYNAMIC_BROKER_CONFIG);
         }
         // No response carries the id of its broker, but a broker refuses to describe another one.
@@ -189,6 +191,15 @@ pub async fn cluster_id(connection: &mut Connection) -> Result<String, ClientErr
     // A controller listener refuses.
     ApiError::check(response.error_code, None).map_err(|error| ClientError::Refused(error.code))?;
     Ok(response.cluster_id.to_string())
+}
+
+fn defaults(configs: &[DescribeConfigsResourceResult]) -> Option<Defaults> {
+    Some(Defaults {
+        replication_factor: value(configs, "default.replication.factor").parse().ok()?,
+        min_insync_replicas: value(configs, "min.insync.replicas").parse().ok()?,
+        elects_unclean: value(configs, "unclean.leader.election.enable").eq_ignore_ascii_case("true"),
+        uses_page_cache: value(configs, "vltava.durability") == "page-cache",
+    })
 }
 
 pub fn directory(described: &DescribeLogDirsResult) -> Directory {

@@ -49,6 +49,9 @@ pub fn problems(facts: &Facts) -> Vec<Finding> {
             let severity = if problem.is_critical { Severity::Critical } else { Severity::Warning };
             findings.push(Finding::new(severity, Check::Nodes, format!("node {id} {}", problem.text), &problem.fix));
         }
+        for note in &node.report.client_notes {
+            findings.push(Finding::new(Severity::Note, Check::Nodes, format!("node {id} {}", note.text), &note.fix));
+        }
     }
     findings
 }

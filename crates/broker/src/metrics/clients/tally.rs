@@ -1,4 +1,6 @@
 //! What one connection has done since it was last collected. This is all of the accounting that a request runs.
+//!
+//! The frequent calls are not inlined, so that a profile shows their cost.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -43,6 +45,7 @@ pub(super) struct TopicTraffic {
 }
 
 impl Tally {
+    #[inline(never)]
     pub(crate) fn on_request(&self, api: ApiKey, throttled: Duration) {
         let mut pending = self.0.lock();
         pending.counts.requests += 1;
@@ -55,6 +58,7 @@ impl Tally {
     }
 
     /// Call it once for each topic of a request.
+    #[inline(never)]
     pub(crate) fn on_topic(&self, topic_id: TopicId, counted: TopicCounts) {
         let counts = Counts {
             bytes_in: counted.get(TopicCounter::BytesIn),
@@ -78,6 +82,7 @@ impl Tally {
         topic.is_read |= !is_write;
     }
 
+    #[inline(never)]
     pub(crate) fn on_errors(&self, code: i16, count: u64) {
         *self.0.lock().errors.entry(code).or_default() += count;
     }

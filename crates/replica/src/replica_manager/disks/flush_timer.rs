@@ -1,5 +1,6 @@
 //! The [`FlushTimes`] of one log directory, with their clock, and the probes of an idle disk and of the CPU.
 
+use std::collections::VecDeque;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -19,19 +20,30 @@ const PROBE_FILE: &str = "vltava-flush-probe";
 const SLEEPS: u32 = 5;
 const SLEEP: Duration = Duration::from_millis(20);
 
+const MAX_LATEST: usize = 100;
+
 pub(crate) struct FlushTimer {
     started: Instant,
+    latest: Mutex<VecDeque<Duration>>,
     times: Mutex<FlushTimes>,
     probing_since: Mutex<Option<Instant>>,
 }
 
 impl FlushTimer {
     pub fn start() -> Self {
-        Self { started: Instant::now(), times: Mutex::default(), probing_since: Mutex::default() }
+        let latest = Mutex::default();
+        Self { started: Instant::now(), latest, times: Mutex::default(), probing_since: Mutex::default() }
     }
 
     pub fn on_flushed(&self, duration: Duration) {
         self.times.lock().on_flushed(duration, self.now_ms());
+        let mut latest = self.latest.lock();
+        latest.truncate(MAX_LATEST - 1);
+        latest.push_front(duration);
+    }
+
+    pub fn latest(&self) -> Vec<Duration> {
+        self.latest.lock().iter().copied().collect()
     }
 
     /// Times the sync of a small file if the directory is idle. One probe runs at a time.
