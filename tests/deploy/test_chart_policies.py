@@ -60,10 +60,18 @@ def test_two_dependencies_of_one_release_stay_apart_and_take_the_global_values(t
 
 @pytest.mark.parametrize(("values", "image"), [
     ({"useGlobal": True}, "mirror.example/vltava:latest"), ({"useGlobal": False, "nameOverride": "a"}, "vltava:latest"),
+    ({"enabled": True}, "mirror.example/vltava:latest"),
 ])
 def test_a_value_decides_whether_global_applies(values, image):
     pods = templates(render(values | {"global": {"imageRegistry": "mirror.example"}}))
     assert {pod["spec"]["containers"][0]["image"] for pod in pods.values()} == {image}
+
+
+def test_the_https_port_of_the_console_is_reachable():
+    resources = render({"console": {"enabled": True}, "networkPolicy": {"enabled": True},
+                        "config": {"vltava.console.https.listener": "0.0.0.0:9645"}})
+    assert {"name": "https", "port": 9645} in resources["Service/vltava-console"]["spec"]["ports"]
+    assert any({"port": 9645} in rule["ports"] for rule in resources["NetworkPolicy/vltava"]["spec"]["ingress"])
 
 
 @pytest.mark.parametrize(("adapt", "options", "has_ids"), [

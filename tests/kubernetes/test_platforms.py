@@ -75,6 +75,20 @@ def test_brokers_without_volumes_keep_replicated_records_through_an_update(clust
         load.finish()
 
 
+def test_the_image_applies_a_file_once_there_are_enough_brokers(cluster):
+    brokers = Brokers("applied", "vltava")
+    with namespace("applied"):
+        apply({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "file", "namespace": "applied"},
+               "data": {"cluster.yaml": "topics: [{name: orders, partitions: 5, replicationFactor: 3}]"}})
+        chart.install("vltava", "applied", {
+            "extraEnvVars": [{"name": "VLTAVA_APPLY", "value": "/file/cluster.yaml"}],
+            "extraVolumes": [{"name": "file", "configMap": {"name": "file"}}],
+            "extraVolumeMounts": [{"name": "file", "mountPath": "/file"}],
+        })
+        brokers.wait_ready()
+        wait_for("the partitions", lambda: len(brokers.partitions("orders")) == 5)
+
+
 def test_an_existing_claim_outlives_a_change_to_a_random_user(cluster):
     brokers, values = Brokers("claimed", "vltava"), SINGLE | {"persistence": {"existingClaim": "kept"}}
     with namespace("claimed"):

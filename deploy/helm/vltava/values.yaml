@@ -4,7 +4,7 @@
 # As a dependency, the chart also takes `enabled` for its `condition`, and global.compatibility.openshift.adaptSecurityContext.
 
 # Whether imageRegistry, imagePullSecrets, and storageClass or defaultStorageClass under `global` apply.
-# By default they do only with a name override.
+# By default they do only with a name override or `enabled`.
 # useGlobal: true
 
 # Resources are named <release>-<nameOverride>, or <fullnameOverride>. A new name starts a new, empty cluster.
@@ -147,6 +147,7 @@ tieredStorage:
 provisioning:
   enabled: false
   # The file of docs/operate/apply.md, as values or as text: --set-file provisioning.file=cluster.yaml
+  # As values, numbers above 2^53 need quotes.
   # file:
   #   topics: [{name: orders, partitions: 6}]
   # Allows that page's destructive steps, such as shortening retention.

@@ -38,11 +38,16 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 
 {{/*
 The values under `global` that apply, as JSON. Earlier charts ignored them, and a running cluster can change neither its storage
-class nor, safely, its registry. Those charts had no name overrides, so a cluster with one is not affected.
+class nor, safely, its registry. Those charts refused name overrides and `enabled`, so a cluster with one is not affected.
 */}}
 {{- define "vltava.global" -}}
-{{- $isUsed := kindIs "bool" .Values.useGlobal | ternary .Values.useGlobal (or .Values.nameOverride .Values.fullnameOverride) }}
+{{- $isUsed := kindIs "bool" .Values.useGlobal | ternary .Values.useGlobal (or .Values.nameOverride .Values.fullnameOverride (hasKey .Values "enabled")) }}
 {{- and $isUsed .Values.global | default dict | toJson }}
+{{- end }}
+
+{{/* Empty unless the console has an HTTPS listener. */}}
+{{- define "vltava.consoleHttpsPort" -}}
+{{ get (.Values.config | default dict) "vltava.console.https.listener" | toString | splitList ":" | last }}
 {{- end }}
 
 {{/* `global.imageRegistry` does not apply to a repository that names its own registry. */}}

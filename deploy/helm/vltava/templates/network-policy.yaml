@@ -53,7 +53,7 @@ spec:
       from: {{ toJson . }}
       {{- end }}
     # Everyone may read the metrics, unless the console shares their port.
-    - ports: [{port: 9644}]
+    - ports: [{port: 9644}{{ with include "vltava.consoleHttpsPort" . }}, {port: {{ . }}}{{ end }}]
       {{- if and $clients .Values.console.enabled }}
       from: {{ toJson $clients }}
       {{- end }}

@@ -55,4 +55,8 @@ spec:
   ports:
     - name: http
       port: 9644
+    {{- with include "vltava.consoleHttpsPort" . }}
+    - name: https
+      port: {{ . }}
+    {{- end }}
 {{- end }}
