@@ -37,8 +37,16 @@ impl NodeNames<'_> {
         // The holder of such a name can already pose as that node to anyone who connects to it.
         let mut hosts =
             self.hosts.iter().map(|host| Names::of_host(host)).filter(|host| !LOOPBACK.contains(&host.as_str()));
-        (!peer.is_empty() && peer == self.own) || (!has_list && hosts.any(|host| peer.contains(&host)))
+        let services = BTreeSet::from_iter(self.own.iter().filter_map(|name| service_of(name)));
+        let is_sibling = peer.iter().filter_map(|name| service_of(name)).any(|service| services.contains(service));
+        (!peer.is_empty() && peer == self.own) || (!has_list && (is_sibling || hosts.any(|host| peer.contains(&host))))
     }
+}
+
+/// `SERVICE.NAMESPACE.svc…`, for the name of a pod of that headless Service in Kubernetes, or a wildcard for them.
+fn service_of(name: &str) -> Option<&str> {
+    let (_, domain) = name.strip_prefix("DNS:")?.split_once('.')?;
+    (domain.split('.').nth(2) == Some("svc")).then_some(domain)
 }
 
 #[cfg(test)]
@@ -70,6 +78,21 @@ mod tests {
         }
         assert!(is_node("IP:127.0.0.1", "", "IP:127.0.0.1"));
         assert!(!is_node("", "", ""));
+    }
+
+    #[test]
+    fn the_pods_of_the_same_headless_service_are_nodes() {
+        let own = "DNS:kafka-0.kafka-headless.prod.svc DNS:kafka.prod.svc.cluster.local";
+        for (peer, expected) in [
+            ("DNS:kafka-4.kafka-headless.prod.svc", true),
+            ("DNS:*.kafka-headless.prod.svc DNS:kafka.example", true),
+            ("DNS:kafka-0.kafka-headless.test.svc", false),
+            ("DNS:shop-0.shop.prod.svc", false),
+            ("DNS:shop.prod.svc.cluster.local", false),
+        ] {
+            assert_eq!(is_node(own, "", peer), expected, "{peer}");
+        }
+        assert!(!is_node(own, "URI:spiffe://example/kafka", "DNS:kafka-4.kafka-headless.prod.svc"));
     }
 
     #[test]
