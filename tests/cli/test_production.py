@@ -18,6 +18,7 @@ def test_the_advice_on_replication_and_commit_times(tmp_path):
         notes = [row["problem"].split()[0] for row in shell.rows("doctor", code=None) if row["severity"] == "note"]
         assert notes == ["default.replication.factor", "min.insync.replicas"]
         assert "ok        replication: there are enough nodes" in shell.run("doctor --production", code=3).stdout
+        assert items("partitions") == [], "the notes would give their advice before the topics are repaired"
         assert [row["severity"] for row in items("security")] == ["warning"] * 3
 
         (unmeasured,) = items("commit-times")

@@ -14,6 +14,7 @@ mod stopping;
 mod verdict;
 
 pub use collection::{MAX_TRANSACTION_AGE_SECONDS, Target, check_stop, collect};
+pub use diagnosis::defaults::findings as notes_on_defaults;
 pub use facts::{Check, Facts};
 pub use finding::{Finding, Severity};
 pub use production::{Item, checklist};

@@ -39,7 +39,12 @@ pub async fn run(arguments: &Arguments, console: &mut Console<'_>) -> anyhow::Re
     };
     let mut reached = common.reach(&target, console).await;
     let facts = health::collect(reached.as_mut().map_err(|error| error.to_string()), &examined).await;
-    let verdict = Verdict::of(&facts);
+    let mut verdict = Verdict::of(&facts);
+    if arguments.production {
+        // The checklist has them too, after the repairs that must come first.
+        let repeated = health::notes_on_defaults(&facts);
+        verdict.findings.retain(|finding| !repeated.contains(finding));
+    }
     let mut items = Vec::from_iter(verdict.findings.iter().map(Item::from));
     if arguments.production {
         items.extend(health::checklist(&facts));

@@ -26,6 +26,7 @@ pub fn certificates(facts: &Facts) -> Vec<Finding> {
             }
             _ => return None,
         };
+        let subject = if subject.is_empty() { "without a subject" } else { subject };
         let problem = format!("certificate {subject} of {holder} {when}");
         Some(Finding::new(severity, Check::Certificates, problem, fix))
     };
