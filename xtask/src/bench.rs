@@ -174,7 +174,7 @@ mod tests {
     #[test]
     fn a_mistyped_name_is_an_error() {
         let error = run_named(&["clustr".to_owned()]).unwrap_err().to_string();
-        assert!(error.starts_with("no benchmark is named clustr\nBenchmarks:\n  acls"), "{error}");
+        assert!(error.starts_with("no benchmark is named clustr\nBenchmarks:\n  accounting"), "{error}");
         assert!(run_alias(&["storage".to_owned()]).is_err());
     }
 }

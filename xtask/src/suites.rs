@@ -93,6 +93,10 @@ const SUITES: &[Suite] = &[
     tests(Long, "long-cluster", "More faults on real broker processes", runners::cluster),
     tests(Long, "long-cli", "More of the command line", runners::cli),
     tests(Long, "long-packages", "Twenty temporary clusters, and more local ones", runners::packages),
+    tests(Long, "long-readme", "The page on three hosts, in namespaces. Needs root", runners::readme),
+    tests(Long, "long-deploy", "Brokers with the Helm chart's settings", |selection| {
+        run(&mut runners::deploy(selection)?)
+    }),
     tests(Long, "long-security", "More of TLS, SASL, ACLs and quotas", runners::security),
     tests(Long, "long-console", "More of the web console", runners::console),
     tests(Long, "long-schemas", "More of the schema registry", runners::schemas),
