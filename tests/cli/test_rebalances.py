@@ -77,6 +77,8 @@ def test_a_fenced_static_member_is_named(cluster):
     settle(first)
     second = member(cluster, "static", "second", **{"group.instance.id": "pod-0"})
     line_with(cluster, "static", "refused client first at 127.0.0.1 (instance pod-0", "FENCED_INSTANCE_ID")
+    # librdkafka hangs in `close` while a callback is pending.
+    settle(second)
     second.close()
     first.close()
 
@@ -103,5 +105,7 @@ def test_the_doctor_names_a_slow_a_stuck_and_a_refused_member(cluster):
     assert "max.poll.interval.ms" in found["flapping keeps rebalancing:"]["fix"]
     assert "client stuck" in found["hanging waits in"]["problem"]
     assert "client refused" in found["hanging keeps refusing"]["problem"]
-    for consumer in (slow, refused, stuck, waiting):
+    settle(slow)
+    for consumer in (slow, refused, waiting, stuck):
+        consumer.poll(0.2)
         consumer.close()

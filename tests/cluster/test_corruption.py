@@ -29,7 +29,8 @@ def flip_bit(broker: Broker) -> str:
 
 
 @pytest.mark.parametrize("role", ["follower", "leader"])
-def test_a_flipped_bit_is_found_and_repaired_under_load(make_cluster, report, role):
+def test_a_flipped_bit_is_found_and_repaired_under_load(make_cluster, report, monkeypatch, role):
+    monkeypatch.setenv("VLTAVA_LOG", "info,openraft=warn,vltava_replica::partition::role=debug")
     cluster = make_cluster(
         vltava_scrub_interval_ms="500", vltava_scrub_bytes_per_second=str(100 << 20), log_roll_ms="1000",
         **REPLICATED,
