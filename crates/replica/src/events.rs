@@ -48,7 +48,7 @@ impl LogDirEvent<'_> {
 
 /// Still without its partitions.
 pub(crate) fn handed_over(leader: BrokerId, reason: &str) -> Event {
-    Event::new(HANDED_OVER, format!("broker {leader} handed over leaderships: {reason}")).with_brokers([leader])
+    Event::new(HANDED_OVER, format!("broker {leader} handed over the leadership: {reason}")).with_brokers([leader])
 }
 
 pub(crate) fn follower_removed(leader: BrokerId, removal: FollowerRemoval) -> (PartitionEvent, Lag) {

@@ -168,7 +168,7 @@ def test_a_user_sees_only_its_own_clients_and_failing_clients_reach_the_doctor(t
         for producer in failing:
             producer.produce("secret", b"x")
         expected = ['"auditor" of user "alice" at 127.0.0.1 keeps failing to log in', "does not speak TLS",
-                    '"pricing" of user "bob" at 127.0.0.1 keeps being denied by ACLs (topic secret): DESCRIBE']
+                    '"pricing" of user "bob" at 127.0.0.1 keeps being denied by ACLs: DESCRIBE']
 
         def named():
             with contextlib.suppress(KafkaException):
@@ -201,11 +201,11 @@ def test_the_doctor_notes_repeated_failures_and_no_single_one(make_cluster):
             for _ in range(20):
                 connection.call(INIT_PRODUCER_ID, 0, struct.pack(">hi", -1, 0))
             time.sleep(1)
-    wait_named(cluster, r'"app" .*rejected \(topic small\): MESSAGE_TOO_LARGE.* 1000$',
-               r'"typo" .*not exist \(topic smal\)', "starting TLS handshakes: listener PLAINTEXT",
+    wait_named(cluster, r'"app" .*rejected: MESSAGE_TOO_LARGE.* 1000$',
+               r'"typo" .*not exist', "starting TLS handshakes: listener PLAINTEXT",
                '"typo" .*keeps creating producers')
     assert [line for line in findings(cluster.bootstrap) if re.search(ANY_FAULT, line) and "has seen" in line] == []
-    wait_for("the event", lambda: "client-records-rejected" in vltava(cluster, "events"))
+    wait_for("the event", lambda: "client-records-rejected" in vltava(cluster, "events", "--topic", "small"))
     tls.purge()
     create_topic(cluster, "smal")
     wait_cleared(cluster, "does not exist")

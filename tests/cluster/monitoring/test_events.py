@@ -81,7 +81,22 @@ def test_resets_deletions_quotas_and_large_requests(make_cluster, tmp_path):
     assert changes(cluster, "--group", "g") == [
         "reset offsets of group g for topic t (partition 0: 3 -> 2)",
         "reset offsets of group g for topic t (partition 0: 2 -> 4)",
+        "delete offsets of group g for topic t (partition 0: was 4)",
         "delete group g",
+    ]
+
+    vltava(cluster, "kafka-consumer-groups", "--group", "h", "--topic", "t", "--reset-offsets", "--to-offset", 1,
+           "--execute")
+    vltava(cluster, "kafka-consumer-groups", "--group", "h", "--topic", "t", "--delete-offsets")
+    assert changes(cluster, "--group", "h")[1:] == ["delete offsets of group h for topic t (partition 0: was 1)"]
+
+    for offset in (1, 3):
+        vltava(cluster, "kafka-share-groups", "--group", "q", "--topic", "t", "--reset-offsets", "--to-offset", offset,
+               "--execute")
+    vltava(cluster, "kafka-share-groups", "--group", "q", "--topic", "t", "--delete-offsets")
+    assert changes(cluster, "--group", "q")[1:] == [
+        "reset offsets of group q for topic t (partition 0: 1 -> 3)",
+        "delete offsets of group q for topic t (partition 0: was 3)",
     ]
 
     offsets = tmp_path / "offsets.json"

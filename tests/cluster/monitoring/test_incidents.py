@@ -26,10 +26,10 @@ ANSWERS = {
     "forgotten_quota": ("shop", "events --kind client", r"exporter.*throttled"),
     "large_records": ("shop", "doctor", r"uploader.*MESSAGE_TOO_LARGE"),
     "slow_transaction": ("shop", "events --topic ledger", r"ledger-tx.*transaction\.timeout\.ms"),
-    "short_retention": ("bank", "events --topic orders", r"User:bob.*604800000 -> 86400"),
+    "short_retention": ("bank", "events --topic orders", r"User:bob.*604800000.* -> 86400"),
     "deleted_topic": ("bank", "events --topic customers", r"User:alice at 127\.0\.0\.1.*delete topic customers"),
     "wrong_password": ("bank", "doctor", r"alice.*wrong password"),
-    "missing_acl_now": ("bank", "doctor", r"pricing.*denied by ACLs \(topic prices\): WRITE"),
+    "missing_acl_now": ("bank", "doctor", r"pricing.*denied by ACLs: WRITE"),
     "missing_acl": ("bank", "events --topic prices", r"User:bob.*denied WRITE"),
     "wrong_advertised_port": ("laptop", "doctor", r"broker 1 .*advertised address"),
 }

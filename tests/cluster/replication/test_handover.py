@@ -27,8 +27,7 @@ QUIET_SECONDS = 10
 
 @pytest.fixture(autouse=True)
 def isr_changes_are_logged(monkeypatch):
-    monkeypatch.setenv("VLTAVA_LOG", "info,openraft=warn,vltava_replica::isr=debug,"
-                                     "vltava_replica::partition::impaired=debug")
+    monkeypatch.setenv("VLTAVA_LOG", "info,openraft=warn,vltava_replica::isr=debug")
 
 
 class Scene:

@@ -14,6 +14,7 @@ use super::request::access::{Access, AccessContext};
 use super::request::audit::changes;
 use super::request::refused::{error_fields, refuse};
 use super::request::share_requests::{Outcome, check_group, readable_topic, unknown_partition};
+use super::request::stored_offsets::StoredOffsets;
 
 pub const ACCESS: Access<AlterShareGroupOffsetsRequest> = Access::checked(
     |context, request: &AlterShareGroupOffsetsRequest| {
@@ -49,6 +50,12 @@ async fn alter(context: &AccessContext<'_>, request: AlterShareGroupOffsetsReque
         let (partitions, topic_id) = (partitions.collect(), found.unwrap_or(TopicId::ZERO).to_wire());
         results.push(make!(TopicResult { topic_name: topic.topic_name, topic_id, partitions }));
     }
-    let altered = context.broker.groups.alter_share_offsets(&request.group_id, offsets).await;
-    altered.map(|_| results).map_err(|(code, message)| refuse(code, message))
+    let stored = StoredOffsets::read(context, request.group_id.clone()).await;
+    let altered = context.broker.groups.alter_share_offsets(&request.group_id, offsets.clone()).await;
+    altered.map_err(|(code, message)| refuse(code, message))?;
+    let named = offsets.into_iter().filter_map(|(id, offset)| {
+        Some(((context.image.topic_name(id.topic_id)?.into(), id.partition.value()), offset.value()))
+    });
+    stored.record_reset(context, named);
+    Ok(results)
 }

@@ -10,6 +10,7 @@ use super::request::access::{Access, AccessContext};
 use super::request::audit::changes;
 use super::request::refused::{error_fields, refuse};
 use super::request::share_requests::{Outcome, check_group, readable_topic};
+use super::request::stored_offsets::StoredOffsets;
 
 pub const ACCESS: Access<DeleteShareGroupOffsetsRequest> = Access::checked(
     |context, request: &DeleteShareGroupOffsetsRequest| {
@@ -33,8 +34,10 @@ async fn delete(context: &AccessContext<'_>, request: DeleteShareGroupOffsetsReq
     check_group(context, &request.group_id)?;
     let found: Vec<_> = request.topics.iter().map(|topic| readable_topic(context, &topic.topic_name)).collect();
     let topics = found.iter().flatten().copied().collect();
+    let stored = StoredOffsets::read(context, request.group_id.clone()).await;
     let deleted = context.broker.groups.delete_share_offsets(&request.group_id, topics).await;
     let deleted = deleted.map_err(|(code, message)| refuse(code, message))?;
+    stored.record_deletion(context, |(topic, _)| context.image.topic_id(topic).is_some_and(|id| deleted.contains(&id)));
     let results = request.topics.into_iter().zip(found).map(|(topic, found)| {
         let absent = || refuse(ErrorCode::UnknownTopicOrPartition, "There is no offset information to delete.");
         let outcome = found.and_then(|topic_id| deleted.get(&topic_id).copied().ok_or_else(absent));

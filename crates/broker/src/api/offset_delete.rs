@@ -1,5 +1,7 @@
 //! OffsetDelete: drops offsets of topics that a group is no longer subscribed to (KIP-496).
 
+use std::collections::BTreeSet;
+
 use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_protocol::make;
 use vltava_protocol::messages::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
@@ -10,6 +12,7 @@ use vltava_types::{ErrorCode, PartitionIndex};
 use super::request::access::{Access, AccessContext};
 use super::request::audit::changes;
 use super::request::routing::merge_topics;
+use super::request::stored_offsets::StoredOffsets;
 
 pub const ACCESS: Access<OffsetDeleteRequest> = Access::checked(
     |context, request: &OffsetDeleteRequest| context.authorize(Operation::Delete, Resource::group(&request.group_id)),
@@ -41,9 +44,15 @@ pub async fn handle(context: &AccessContext<'_>, mut request: OffsetDeleteReques
         }
     }
     request.topics = valid;
+    let stored = StoredOffsets::read(context, request.group_id.clone()).await;
     let outcome = context.broker.groups.offset_delete(request).await;
     let mut response = outcome.unwrap_or_else(|error| make!(OffsetDeleteResponse { error_code: error.code() }));
     if response.error_code == ErrorCode::None.code() {
+        let deleted = BTreeSet::from_iter(response.topics.iter().flat_map(|topic| {
+            let results = topic.partitions.iter().filter(|result| result.error_code == ErrorCode::None.code());
+            results.map(|result| (topic.name.clone(), result.partition_index))
+        }));
+        stored.record_deletion(context, |partition| deleted.contains(partition));
         merge_topics(&mut response.topics, refused, |topic| topic.name.clone(), |topic| &mut topic.partitions);
     }
     response

@@ -16,5 +16,6 @@ pub(super) mod repeats;
 pub(crate) mod routing;
 pub(super) mod security_changes;
 pub(super) mod share_requests;
+pub(super) mod stored_offsets;
 pub(super) mod throttle_time;
 pub(super) mod voter_changes;

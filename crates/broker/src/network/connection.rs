@@ -241,6 +241,7 @@ async fn handle_requests<R: AsyncRead + Unpin>(
     let mut delay = Duration::ZERO;
     loop {
         responses.wait_until_below(MAX_UNWRITTEN_BYTES).await;
+        let idle_since = (!delay.is_zero()).then(Instant::now);
         // The frame comes first, because waiting for the stop takes a lock that all connections share.
         let frame = tokio::select! {
             biased;
@@ -248,6 +249,9 @@ async fn handle_requests<R: AsyncRead + Unpin>(
             () = stopped(stopping) => None,
         };
         let Some(frame) = frame.filter(|_| !is_stopped(stopping)) else { return Ok(()) };
+        if idle_since.is_some_and(|since| since.elapsed() > delay) {
+            delay = Duration::ZERO;
+        }
 
         let Frame { bytes, mut share } = frame;
         let incoming = frame::read_header(bytes);

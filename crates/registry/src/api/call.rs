@@ -177,6 +177,11 @@ impl Call {
         let (principal, change) = (self.principal.as_str(), format!("{} {}", self.method, self.uri));
         let message = format!("{principal} at {}: schema registry {event} by {change}", self.peer.ip());
         let recorded = Event::new(SCHEMAS_CHANGED, message).with_detail("principal", principal);
+        // A subject has the ACLs of its topic.
+        let subject = self.uri.path().split('/').skip_while(|it| !["subjects", "config", "mode"].contains(it)).nth(1);
+        let subject = subject.filter(|it| !it.is_empty());
+        let topic = subject.map(|it| it.strip_suffix("-value").or_else(|| it.strip_suffix("-key")).unwrap_or(it));
+        let recorded = topic.into_iter().fold(recorded, |event, topic| event.with_topic(topic, []));
         events::emit(recorded.with_detail("address", self.peer).with_detail("outcome", outcome));
         if self.registry.0.host.is_audited() {
             tracing::info!(target: AUDIT, principal, peer = %self.peer, api = "SchemaRegistry", change, outcome, "{event}");

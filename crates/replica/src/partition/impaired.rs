@@ -61,7 +61,7 @@ impl Partition {
         let actions = decide(leader, self.context.now_ms());
         if let [LeaderAction::ProposeIsr(IsrProposal { new_isr, .. })] = actions.as_slice() {
             for follower in leader.isr().iter().filter(|id| new_isr.iter().all(|(member, _)| member != *id)) {
-                tracing::debug!(partition = %self.name, %follower, "removing a follower from the isr: {reason}");
+                tracing::warn!(name: "every-30-seconds", %follower, "removing a follower from the isr: {reason}");
             }
         }
         self.execute_leader_actions(&mut state, actions);

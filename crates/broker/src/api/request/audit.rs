@@ -103,6 +103,10 @@ impl Drop for PendingChange<'_> {
 pub(crate) fn record_denial(origin: Origin<'_>, operation: Operation, resource: Resource<'_>, decision: Decision<'_>) {
     let resource_type = resource.resource_type.name();
     event!(origin, operation = operation.name(), resource_type, resource = resource.name, reason = %decision, "denied");
+    // Vltava's tools send it before every command, and do without the answer.
+    if origin.api == ApiKey::DescribeQuorum {
+        return;
+    }
     // The reason quotes an ACL, which a user who may describe just the resource must not see.
     let subject = Resource { name: abridged(resource.name), ..resource };
     let message = format!("denied {} on {subject} in {}", operation.name(), origin.api.name());

@@ -192,16 +192,6 @@ impl Trouble {
         Self { subject: Some((subject, printable(resource.name))), ..self }
     }
 
-    /// For the doctor. An event has its subject in a field.
-    fn about(&self) -> String {
-        match &self.subject {
-            Some((Subject::Topic, name)) => format!(" (topic {name})"),
-            Some((Subject::Group, name)) => format!(" (group {name})"),
-            Some((Subject::TransactionalId, name)) => format!(" (transactional id {name})"),
-            None => String::new(),
-        }
-    }
-
     fn who(&self) -> String {
         let client = self.client.as_ref().map_or_else(|| "a client".to_owned(), |name| format!("client \"{name}\""));
         let user = self.user.as_ref().map(|user| format!(" of user \"{user}\"")).unwrap_or_default();
@@ -277,7 +267,7 @@ impl Troubles {
         events
     }
 
-    /// The doctor shows these as notes.
+    /// The doctor shows these as notes. They name no topic or group, which its user may not be allowed to describe.
     pub fn notes(&self, now: Instant) -> Vec<Problem> {
         let mut problems = vec![];
         for (kind, episodes) in &self.by_kind {
@@ -285,8 +275,11 @@ impl Troubles {
             let mut ongoing = Vec::from_iter(episodes.iter().filter(|(_, it)| it.has_begun && !it.is_over(now)));
             ongoing.sort_by_key(|(_, episode)| std::cmp::Reverse(episode.count));
             problems.extend(ongoing.iter().take(MAX_NAMED).map(|(trouble, episode)| {
-                let (who, about, seconds) = (trouble.who(), trouble.about(), episode.seconds());
-                Problem::warning(format!("has seen for {seconds} s that {who} {what}{about}: {}", episode.cause), fix)
+                let text =
+                    format!("has seen for {} s that {} {what}: {}", episode.seconds(), trouble.who(), episode.cause);
+                let hint =
+                    trouble.subject.as_ref().map_or("", |_| " `vltava events --kind client` names the resource.");
+                Problem::warning(text, format!("{fix}{hint}"))
             }));
             let has_overflowed = self.overflowed.get(kind).is_some_and(|at| now - *at < QUIET_PERIOD);
             let more = match ongoing.len().saturating_sub(MAX_NAMED) {

@@ -116,10 +116,12 @@ impl Participant {
         Self::new(member_id, instance_id, &caller.client_id, &caller.client_host, timeout_ms)
     }
 
-    /// Whether both may be the same application instance, under any member id.
+    /// Whether both may be the same application instance, under any member id. Java numbers each new consumer.
     pub(super) fn is_same_client(&self, other: &Self) -> bool {
+        let [own_stem, other_stem] =
+            [self, other].map(|it| it.client_id.trim_end_matches(|it: char| it.is_ascii_digit()));
         self.instance_id == other.instance_id
-            && (self.instance_id.is_some() || (self.client_id == other.client_id && self.host == other.host))
+            && (self.instance_id.is_some() || (own_stem == other_stem && self.host == other.host))
     }
 
     fn add_to(&self, event: Event) -> Event {
@@ -297,4 +299,18 @@ impl fmt::Display for Span {
 
 pub(super) fn shortened(text: &str) -> String {
     text.chars().take(MAX_TEXT_CHARS).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Participant;
+
+    #[test]
+    fn the_numbered_consumers_of_one_host_are_one_client() {
+        let client = |client_id, host| Participant::new("member", None, client_id, host, 0);
+        let first = client("consumer-billing-1", "a");
+        assert!(first.is_same_client(&client("consumer-billing-40", "a")));
+        assert!(!first.is_same_client(&client("consumer-billing-1", "b")));
+        assert!(!first.is_same_client(&client("consumer-mailer-1", "a")));
+    }
 }

@@ -244,7 +244,11 @@ fn subject_of(record: &Record) -> String {
     let detail = |names: &[&str]| names.iter().find_map(|name| record.details.get(*name)).map(String::as_str);
     let kind = &record.kind;
     match (record.category.as_str(), record.group.as_ref().or(record.transactional_id.as_ref())) {
-        ("group" | "transaction", Some(name)) => format!("{kind} {name}"),
+        ("group" | "transaction", Some(name)) if record.is_warning => format!("{kind} {name}"),
+        // Tools and health checks number their groups.
+        ("group" | "transaction", Some(name)) => {
+            format!("{kind} {}*", name.split(|it: char| it.is_ascii_digit()).next().unwrap_or_default())
+        }
         ("change" | "client", _) => {
             let address = detail(&["address", "host", "peer", "client_id"]).unwrap_or_default();
             let host = address.parse::<SocketAddr>().map_or_else(|_| address.to_owned(), |it| it.ip().to_string());
@@ -316,11 +320,20 @@ mod tests {
     fn without_a_large_subject_the_oldest_events_of_the_category_go() {
         let mut node = Node::new();
         node.0.record("other", Record { category: "change".to_owned(), ..Record::default() }, node.1);
-        (0..1000).for_each(|index| _ = node.rebalance(&format!("g{index}"), index));
+        let name = |index: i64| String::from_iter(index.to_string().bytes().map(|digit| char::from(digit + 17)));
+        (0..1000).for_each(|index| _ = node.rebalance(&name(index), index));
         let until_ms = node.0.snapshot(0).dropped_until_ms["group"];
-        assert_eq!(node.events(&format!("g{until_ms}")).len(), 0);
-        assert_eq!(node.events(&format!("g{}", until_ms + 1)).len(), 1);
+        assert_eq!(node.events(&name(until_ms)).len(), 0);
+        assert_eq!(node.events(&name(until_ms + 1)).len(), 1);
         assert_eq!(node.0.shares["change"].subjects.len(), 1);
+    }
+
+    #[test]
+    fn short_lived_numbered_groups_displace_nothing_else() {
+        let mut node = Node::new();
+        node.rebalance("billing", 0);
+        (1..2000).for_each(|index| _ = node.rebalance(&format!("console-consumer-{index}"), index * 60_000));
+        assert_eq!(node.events("billing").len(), 1);
     }
 
     #[test]

@@ -104,6 +104,11 @@ impl Change {
         Self { kind: None, ..self }
     }
 
+    /// For a change whose handler records its success, with the earlier values.
+    pub fn without_event_on_success(self) -> Self {
+        if self.error_code == ErrorCode::None.code() { self.without_event() } else { self }
+    }
+
     /// Only a change that has succeeded keeps values, because a rejected one may be a password under a wrong name.
     pub fn with_value(mut self, name: impl Display, before: Option<String>, after: Option<String>) -> Self {
         if self.error_code == ErrorCode::None.code() {

@@ -165,6 +165,7 @@ pub fn offset_delete(
             )
             .of_partition(&format!("delete offsets of group {group} for"), &topic.name, result.partition_index)
             .of_group(&request.group_id)
+            .without_event_on_success()
         })
     });
     results.collect()
@@ -182,21 +183,15 @@ pub fn alter_share_group_offsets(
                 .of_group(&request.group_id),
         ];
     }
-    let mut offsets = BTreeMap::new();
-    for topic in &request.topics {
-        let name = topic.topic_name.as_str();
-        offsets.extend(topic.partitions.iter().map(|asked| ((name, asked.partition_index), asked.start_offset)));
-    }
     let results = response.responses.iter().flat_map(|topic| {
         topic.partitions.iter().map(|result| {
             let index = result.partition_index;
             let description =
                 format!("reset the offset of share group {group} for {}", partition(&topic.topic_name, index));
-            let after = offsets.get(&(topic.topic_name.as_str(), index)).map(ToString::to_string);
             Change::new(OFFSETS_RESET, description, result.error_code)
                 .of_partition(&format!("reset offsets of share group {group} for"), &topic.topic_name, index)
                 .of_group(&request.group_id)
-                .with_value(format_args!("partition {index}:"), None, after)
+                .without_event_on_success()
         })
     });
     results.collect()
@@ -215,6 +210,7 @@ pub fn delete_share_group_offsets(
         Change::new(OFFSETS_DELETED, format!("{action} for {}", shortened(&topic.topic_name)), topic.error_code)
             .of_topic(&format!("{action} for"), topic.topic_name.clone())
             .of_group(&request.group_id)
+            .without_event_on_success()
     });
     topics.collect()
 }
