@@ -210,6 +210,11 @@ def test_the_job_destroys_only_by_a_value():
     assert "retention.ms: 604800000\n" in resources["ConfigMap/vltava-provisioning"]["data"]["cluster.yaml"]
 
 
+def test_the_job_has_credentials_for_a_registry_without_tls():
+    resources = render({"sasl": {"secretName": "admin"}, "provisioning": {"enabled": True, "file": "schemas: []"}})
+    assert "\\nbasic.auth.credentials.source=SASL_INHERIT\\n" in json.dumps(resources)
+
+
 def as_user(pods, tmp_path, mechanism, user, password, *arguments, code=0):
     escaped = password.replace("\\", "\\\\")
     (tmp_path / "client").write_text(f"security.protocol=SASL_PLAINTEXT\nsasl.mechanism={mechanism}\n"

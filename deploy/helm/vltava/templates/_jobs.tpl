@@ -79,5 +79,9 @@ security.protocol={{ include "vltava.protocol" . }}
 sasl.mechanism=SCRAM-SHA-{{ contains "SCRAM-SHA-256" $mechanisms | ternary 256 512 }}
 sasl.username=${directory:/etc/vltava/sasl:username}
 sasl.password=${directory:/etc/vltava/sasl:password}
+{{- /* By itself, the command line sends a SCRAM password to no registry without TLS. */}}
+{{- if and (.Values.provisioning).enabled (not .Values.tls.secretName) }}
+basic.auth.credentials.source=SASL_INHERIT
+{{- end }}
 {{- end }}
 {{ end }}
