@@ -35,13 +35,14 @@ def write_and_read(topics: list[str], broker: Broker, until: float) -> None:
     producer = Producer({"bootstrap.servers": broker.address, "enable.idempotence": True})
     consumer = Consumer({"bootstrap.servers": broker.address, "group.id": topics[0], "auto.offset.reset": "earliest"})
     consumer.subscribe(topics)
-    value, unread = bytes(1024), 0
+    value = bytes(1024)
     while time.monotonic() < until:
-        for index in range(2000):
-            producer.produce(topics[index % len(topics)], value, str(index))
-        assert producer.flush(60) == 0
-        unread += 2000
-        unread -= len(consumer.consume(unread, 0.01))
+        if len(producer) < 20_000:
+            for index in range(1000):
+                producer.produce(topics[index % len(topics)], value, str(index))
+        producer.poll(0)
+        consumer.consume(10_000, 0.001)
+    assert producer.flush(60) == 0
     consumer.close()
 
 
