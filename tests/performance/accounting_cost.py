@@ -1,6 +1,6 @@
 """The share of a broker's CPU time that goes to the accounting of clients and to events, from a profile.
 
-    just bench accounting [--seconds 15]
+    just bench accounting [--seconds 10]
 
 A sample counts if any function on its stack belongs to either. Needs `perf`, and the permission to sample the kernel.
 """
@@ -47,18 +47,18 @@ def write_and_read(topics: list[str], broker: Broker, until: float) -> None:
 
 
 def profile(broker: Broker, load: Callable[[Broker, float], None], seconds: int, data: Path) -> list[str]:
-    """The stack of each sample."""
+    """The stack of each sample. It records all processes, so that the broker's new threads count too."""
     record = ["perf", "record", "--quiet", "--event=cpu-clock", "--freq=999", "--call-graph=dwarf,4096"]
-    with subprocess.Popen([*record, f"--output={data}", f"--pid={broker.pid}", "--", "sleep", str(seconds)]) as perf:
+    with subprocess.Popen([*record, f"--output={data}", "--all-cpus", "--", "sleep", str(seconds)]) as perf:
         load(broker, time.monotonic() + seconds)
     assert perf.returncode == 0
-    script = ["perf", "script", f"--input={data}", "--fields=ip,sym", "--no-inline"]
+    script = ["perf", "script", f"--input={data}", f"--pid={broker.pid}", "--fields=ip,sym", "--no-inline"]
     return subprocess.run(script, capture_output=True, text=True, check=True).stdout.strip().split("\n\n")
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--seconds", type=int, default=15, help="of each load")
+    parser.add_argument("--seconds", type=int, default=10, help="of each load")
     seconds = parser.parse_args().seconds
     many_topics = [f"small-{index}" for index in range(200)]
     loads = {
