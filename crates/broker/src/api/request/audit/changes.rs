@@ -281,10 +281,7 @@ pub fn unregister_broker(
     request: &UnregisterBrokerRequest,
     response: &UnregisterBrokerResponse,
 ) -> Vec<Change> {
-    vec![
-        Change::new(CLUSTER_CHANGED, format!("unregister broker {}", request.broker_id), response.error_code)
-            .of_broker(request.broker_id),
-    ]
+    node_change("unregister broker", request.broker_id, response.error_code)
 }
 
 pub fn unregister_controller(
@@ -292,10 +289,7 @@ pub fn unregister_controller(
     request: &UnregisterControllerRequest,
     response: &UnregisterControllerResponse,
 ) -> Vec<Change> {
-    vec![
-        Change::new(CLUSTER_CHANGED, format!("unregister controller {}", request.controller_id), response.error_code)
-            .of_broker(request.controller_id),
-    ]
+    node_change("unregister controller", request.controller_id, response.error_code)
 }
 
 pub fn add_raft_voter(
@@ -303,10 +297,7 @@ pub fn add_raft_voter(
     request: &AddRaftVoterRequest,
     response: &AddRaftVoterResponse,
 ) -> Vec<Change> {
-    vec![
-        Change::new(CLUSTER_CHANGED, format!("add voter {}", request.voter_id), response.error_code)
-            .of_broker(request.voter_id),
-    ]
+    node_change("add voter", request.voter_id, response.error_code)
 }
 
 pub fn remove_raft_voter(
@@ -314,10 +305,7 @@ pub fn remove_raft_voter(
     request: &RemoveRaftVoterRequest,
     response: &RemoveRaftVoterResponse,
 ) -> Vec<Change> {
-    vec![
-        Change::new(CLUSTER_CHANGED, format!("remove voter {}", request.voter_id), response.error_code)
-            .of_broker(request.voter_id),
-    ]
+    node_change("remove voter", request.voter_id, response.error_code)
 }
 
 pub fn update_features(
@@ -473,6 +461,10 @@ fn describe_configs(verb: &str, type_code: i8, name: &str, entries: &[ConfigEntr
 
 fn partition(topic: &str, index: i32) -> String {
     format!("{}-{index}", shortened(topic))
+}
+
+fn node_change(action: &str, node_id: i32, error_code: i16) -> Vec<Change> {
+    vec![Change::new(CLUSTER_CHANGED, format!("{action} {node_id}"), error_code).of_broker(node_id)]
 }
 
 /// For names that are repeated in each partition's description, so that a small request cannot fill the memory.
