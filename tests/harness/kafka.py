@@ -1,5 +1,6 @@
 """Apache Kafka nodes on the loopback interface, with the interface and the settings of `processes.Cluster`."""
 
+import fcntl
 import os
 import subprocess
 from collections.abc import Sequence
@@ -30,6 +31,23 @@ QUICK_START_JDK_TOOL = tuple(f"-J{option}" for option in QUICK_START_JVM)
 def class_path() -> str:
     """Kafka's jars, from the file that TOOLS_CLASS_PATH names."""
     return Path(os.environ["TOOLS_CLASS_PATH"]).read_text().strip()
+
+
+def release_jars(release: str) -> str:
+    """The jars of a release on Maven Central, such as 3.5.2. The first call installs it beside Kafka's tools."""
+    clients = Path(os.environ["TOOLS_CLASS_PATH"]).parents[1]
+    file = clients / f"kafka-{release}" / "classpath.txt"
+    if not file.exists():
+        with (clients / "kafka-releases.lock").open("w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            if not file.exists():
+                partial = file.with_suffix(".partial")
+                subprocess.run(["mvn", "--batch-mode", "--no-transfer-progress", "--quiet", "--file",
+                                Path(__file__).with_name("kafka-pom.xml"), f"-Dkafka.release={release}",
+                                "dependency:build-classpath", f"-Dmdep.outputFile={partial}"],
+                               env={"MAVEN_OPTS": " ".join(QUICK_START_JVM), **os.environ}, check=True)
+                partial.rename(file)
+    return file.read_text().strip()
 
 
 def java_command(main: str, *arguments: str, jvm_options: Sequence[str] = QUICK_START_JVM,
@@ -70,7 +88,7 @@ class KafkaNode(Broker):
 
 
 class KafkaCluster(Cluster):
-    """Kafka nodes, by default in combined mode. `overrides` are as for `Cluster`."""
+    """Kafka nodes, by default in combined mode. `jars` are of `release_jars`, and `overrides` as for `Cluster`."""
 
     def __init__(self, directory: Path, brokers: int = 1, jvm_options: Sequence[str] = QUICK_START_JVM,
                  jars: str | None = None, **overrides: Any) -> None:

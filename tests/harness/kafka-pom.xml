@@ -3,15 +3,15 @@
          xsi:schemaLocation="http://maven.apache.org/POM/4.0.0 http://maven.apache.org/xsd/maven-4.0.0.xsd">
   <modelVersion>4.0.0</modelVersion>
   <groupId>io.vltava</groupId>
-  <artifactId>kafka-3.9.0</artifactId>
+  <artifactId>kafka-release</artifactId>
   <version>1</version>
 
-  <!-- The oldest Apache Kafka that is imported. Its followers index their logs differently from later ones. -->
+  <!-- Any release of Apache Kafka. kafka.py sets the property. -->
   <dependencies>
     <dependency>
       <groupId>org.apache.kafka</groupId>
       <artifactId>kafka_2.13</artifactId>
-      <version>3.9.0</version>
+      <version>${kafka.release}</version>
     </dependency>
     <dependency>
       <groupId>org.slf4j</groupId>
