@@ -173,14 +173,6 @@ pub fn tiered_kafka_broker() -> anyhow::Result<PathBuf> {
     maven_class_path("tests/tiered/pom.xml", "kafka-tiered")
 }
 
-/// The older releases of Apache Kafka that are mirrored or imported.
-pub fn old_kafka_brokers() -> anyhow::Result<()> {
-    for name in ["kafka-3.9", "kafka-3.9.0", "kafka-2.8"] {
-        maven_class_path(&format!("tests/mirror/{name}/pom.xml"), name)?;
-    }
-    Ok(())
-}
-
 /// Java's Avro library; returns a file with its class path.
 pub fn avro() -> anyhow::Result<PathBuf> {
     maven_class_path("tests/schemas/pom.xml", "avro")

@@ -207,9 +207,7 @@ pub fn long_differential(selection: &Selection) -> anyhow::Result<()> {
 pub fn mirror(selection: &Selection) -> anyhow::Result<()> {
     let mut tests = process_tests("mirror", selection)?;
     let kafka = install::kafka_broker()?;
-    if selection.is_long {
-        install::old_kafka_brokers()?;
-    } else {
+    if !selection.is_long {
         tests.env("TOOLS_CLASS_PATH", kafka);
     }
     run(&mut tests)
