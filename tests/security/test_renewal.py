@@ -49,6 +49,18 @@ def test_a_certificate_without_a_subject_is_a_node_only_by_its_names(tmp_path, n
         assert f"DNS:{names.split('+')[0]}" in refusal and "vltava.node.principals" in refusal
 
 
+def test_the_pods_of_a_headless_service_are_nodes_before_they_have_registered(tmp_path, nodes):
+    cluster = SecureCluster(tmp_path, 1, "SSL", vltava_node_principals="User:")
+    node = cluster.brokers[0]
+    own = Holder("SSL", "localhost+127.0.0.1+kafka-0.kafka-headless.prod.svc+kafka.prod.svc.cluster.local")
+    secure.key_store(node).write_bytes(own.identity.key_store().read_bytes())
+    nodes.append(node)
+    cluster.start()
+    assert not Holder("SSL", "kafka-3.kafka-headless.prod.svc").refusal(node)
+    for names in ("kafka-3.kafka-headless.test.svc", "shop-0.shop.prod.svc", "shop.prod.svc.cluster.local"):
+        assert "is not a node" in Holder("SSL", names).refusal(node), names
+
+
 @pytest.mark.long
 def test_nodes_with_their_own_certificates_are_known_by_their_hosts(tmp_path, nodes, authority):
     cluster = Cluster(tmp_path, 3, homes=[Home(f"127.0.0.{number}") for number in (2, 3, 4)])
