@@ -1,6 +1,8 @@
 //! IncrementalAlterConfigs: sets, deletes, appends to and subtracts from configs. Other configs keep their values
 //! (KIP-339).
 
+use std::pin::Pin;
+
 use vltava_admin_messages::balancer::BALANCER;
 use vltava_admin_messages::clients::CLIENTS;
 use vltava_admin_messages::events::EVENTS;
@@ -10,6 +12,7 @@ use vltava_admin_messages::reports::REPORTS;
 use vltava_admin_messages::tiering::TIERED_STORAGE;
 use vltava_metadata::controller::{ConfigOperation, ControllerError};
 use vltava_protocol::make;
+use vltava_protocol::messages::TaggedFields;
 use vltava_protocol::messages::incremental_alter_configs_request::AlterableConfig;
 use vltava_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use vltava_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
@@ -48,33 +51,10 @@ pub async fn handle(
     context: &AccessContext<'_>,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
-    if request.resources.is_empty() && MIRRORS.is_addressed(&request.unknown_tagged_fields) {
-        let unknown_tagged_fields = mirrors::handle(context, &request.unknown_tagged_fields).await;
-        return make!(IncrementalAlterConfigsResponse { unknown_tagged_fields });
-    }
-    if request.resources.is_empty() && TIERED_STORAGE.is_addressed(&request.unknown_tagged_fields) {
-        let unknown_tagged_fields = Box::pin(tiered_storage::handle(context, &request.unknown_tagged_fields)).await;
-        return make!(IncrementalAlterConfigsResponse { unknown_tagged_fields });
-    }
-    if request.resources.is_empty() && REPORTS.is_addressed(&request.unknown_tagged_fields) {
-        let unknown_tagged_fields = Box::pin(reports::handle(context, &request.unknown_tagged_fields)).await;
-        return make!(IncrementalAlterConfigsResponse { unknown_tagged_fields });
-    }
-    if request.resources.is_empty() && EVENTS.is_addressed(&request.unknown_tagged_fields) {
-        let unknown_tagged_fields = Box::pin(events::handle(context, &request.unknown_tagged_fields)).await;
-        return make!(IncrementalAlterConfigsResponse { unknown_tagged_fields });
-    }
-    if request.resources.is_empty() && REDRIVE_CHECKS.is_addressed(&request.unknown_tagged_fields) {
-        let unknown_tagged_fields = Box::pin(redrive_checks::handle(context, &request.unknown_tagged_fields)).await;
-        return make!(IncrementalAlterConfigsResponse { unknown_tagged_fields });
-    }
-    if request.resources.is_empty() && BALANCER.is_addressed(&request.unknown_tagged_fields) {
-        let unknown_tagged_fields = Box::pin(balancer::handle(context, &request.unknown_tagged_fields)).await;
-        return make!(IncrementalAlterConfigsResponse { unknown_tagged_fields });
-    }
-    if request.resources.is_empty() && CLIENTS.is_addressed(&request.unknown_tagged_fields) {
-        let unknown_tagged_fields = Box::pin(clients::handle(context, &request.unknown_tagged_fields)).await;
-        return make!(IncrementalAlterConfigsResponse { unknown_tagged_fields });
+    if request.resources.is_empty()
+        && let Some(response) = extension(context, &request.unknown_tagged_fields)
+    {
+        return make!(IncrementalAlterConfigsResponse { unknown_tagged_fields: response.await });
     }
     let alterations = request.resources.iter().map(|resource| Alteration {
         type_code: resource.resource_type,
@@ -92,6 +72,23 @@ pub async fn handle(
         })
     });
     make!(IncrementalAlterConfigsResponse { responses: responses.collect() })
+}
+
+/// Starts the admin request that the fields carry, if Kafka has no API for it.
+fn extension<'a>(
+    context: &'a AccessContext<'_>,
+    fields: &'a TaggedFields,
+) -> Option<Pin<Box<dyn Future<Output = TaggedFields> + Send + 'a>>> {
+    Some(match fields {
+        _ if MIRRORS.is_addressed(fields) => Box::pin(mirrors::handle(context, fields)),
+        _ if TIERED_STORAGE.is_addressed(fields) => Box::pin(tiered_storage::handle(context, fields)),
+        _ if REPORTS.is_addressed(fields) => Box::pin(reports::handle(context, fields)),
+        _ if EVENTS.is_addressed(fields) => Box::pin(events::handle(context, fields)),
+        _ if REDRIVE_CHECKS.is_addressed(fields) => Box::pin(redrive_checks::handle(context, fields)),
+        _ if BALANCER.is_addressed(fields) => Box::pin(balancer::handle(context, fields)),
+        _ if CLIENTS.is_addressed(fields) => Box::pin(clients::handle(context, fields)),
+        _ => return None,
+    })
 }
 
 fn operations(configs: &[AlterableConfig]) -> Result<Vec<ConfigOperation>, ControllerError> {
