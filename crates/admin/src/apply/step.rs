@@ -7,6 +7,7 @@ use vltava_schema_client::Definition;
 use vltava_security::sasl::ScramMechanism;
 
 use super::desired::{DEFAULT_ENTITY, HIDDEN, Place, Resource};
+use crate::events::printable;
 
 pub struct Step {
     pub change: Change,
@@ -155,16 +156,4 @@ impl Alteration {
             (None, None) => format!("remove {name}"),
         }
     }
-}
-
-fn printable(text: &str) -> String {
-    let mut printable = String::new();
-    for character in text.chars() {
-        if character.is_control() {
-            printable.extend(character.escape_debug());
-        } else {
-            printable.push(character);
-        }
-    }
-    printable
 }
