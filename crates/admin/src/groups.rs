@@ -1,6 +1,7 @@
 //! One description for groups of every kind.
 
 mod offsets;
+pub mod overview;
 pub mod rebalances;
 pub mod streams;
 
@@ -13,7 +14,6 @@ use vltava_protocol::messages::describe_groups_response::DescribedGroup;
 use vltava_protocol::messages::list_groups_response::ListedGroup;
 use vltava_protocol::messages::share_group_describe_response::DescribedGroup as DescribedShareGroup;
 use vltava_protocol::messages::{DecodeLimits, decode_consumer_protocol_assignment};
-use vltava_protocol::versions::ApiKey;
 use vltava_types::ErrorCode;
 
 pub use offsets::Row;
@@ -77,9 +77,7 @@ impl Group {
     /// A share group or a streams group is GROUP_ID_NOT_FOUND, as for Kafka's consumer group tools.
     pub async fn describe_unless_queue(admin: &mut Admin, name: &str) -> Result<Self, AdminError> {
         let classic = admin.describe_group(name).await;
-        if has_code(&classic, ErrorCode::GroupIdNotFound)
-            && coordinator_serves(admin, name, ApiKey::ConsumerGroupDescribe).await?
-        {
+        if has_code(&classic, ErrorCode::GroupIdNotFound) {
             let consumer = admin.describe_consumer_group(name).await;
             if !has_code(&consumer, ErrorCode::UnsupportedVersion) {
                 return consumer.map(Self::of_consumer_group);
@@ -90,9 +88,6 @@ impl Group {
 
     /// `None` unless it is a share group.
     pub async fn describe_queue(admin: &mut Admin, name: &str) -> Result<Option<Self>, AdminError> {
-        if !coordinator_serves(admin, name, ApiKey::ShareGroupDescribe).await? {
-            return Ok(None);
-        }
         let described = admin.describe_share_group(name).await.map(Self::of_share_group);
         if has_code(&described, ErrorCode::UnsupportedVersion) { Ok(None) } else { if_found(described) }
     }
@@ -208,14 +203,6 @@ pub fn if_found<T>(described: Result<T, AdminError>) -> Result<Option<T>, AdminE
 
 fn has_code<T>(outcome: &Result<T, AdminError>, wanted: ErrorCode) -> bool {
     matches!(outcome, Err(AdminError::Api(ApiError { code, .. })) if *code == wanted)
-}
-
-/// A broker closes the connection on a request that it does not know, and the client would retry until its time limit.
-async fn coordinator_serves(admin: &mut Admin, group: &str, key: ApiKey) -> Result<bool, AdminError> {
-    let coordinator = admin.coordinator(group).await?;
-    // If the coordinator has just failed, the request itself finds the next one.
-    let versions = admin.api_versions(coordinator.id).await.ok();
-    Ok(versions.is_none_or(|versions| versions.api_keys.iter().any(|api| api.api_key == key as i16)))
 }
 
 /// Kafka too shows no partitions for an assignment that cannot be decoded.

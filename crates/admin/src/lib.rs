@@ -42,6 +42,8 @@ pub mod probe;
 #[cfg(feature = "tools")]
 pub mod progress;
 #[cfg(feature = "tools")]
+pub mod purge;
+#[cfg(feature = "tools")]
 pub mod queues;
 #[cfg(feature = "tools")]
 pub mod records;
@@ -56,7 +58,11 @@ pub mod rpc;
 pub mod schemas;
 pub mod tiering;
 #[cfg(feature = "tools")]
+pub mod time;
+#[cfg(feature = "tools")]
 pub mod topics;
+#[cfg(feature = "tools")]
+pub mod units;
 
 pub use notices::{Monitor, Notices};
 pub use vltava_admin_messages::{inventory, redrive_checks, remedies, reports, setup};

@@ -8,9 +8,15 @@ use vltava_protocol::make;
 use vltava_protocol::messages::OffsetFetchRequest;
 use vltava_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use vltava_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
+use vltava_types::ErrorCode;
 
 /// The version for [`offset_fetch`].
 pub const OFFSET_FETCH_VERSION: i16 = 8;
+
+/// Of DescribeShareGroupOffsets.
+const SHARE_OFFSETS_VERSION: i16 = 1;
+
+pub(crate) const GROUPS_PER_REQUEST: usize = 200;
 
 pub type Offsets = BTreeMap<Partition, i64>;
 
@@ -90,6 +96,36 @@ impl OffsetKind {
             Self::Share => admin.alter_share_offsets(group, offsets).await,
         }
     }
+}
+
+/// The offsets of many groups of one coordinator, without retries. Leaves out a group that no longer exists.
+pub(crate) async fn of_groups(
+    admin: &mut Admin,
+    coordinator: i32,
+    names: &[&str],
+) -> Result<Vec<(String, Result<BTreeMap<Partition, Committed>, ApiError>)>, AdminError> {
+    let mut groups = Vec::new();
+    for names in names.chunks(GROUPS_PER_REQUEST) {
+        let response = admin.client().call_broker(coordinator, OFFSET_FETCH_VERSION, &offset_fetch(names)).await?;
+        let found = response.groups.iter().filter(|group| group.error_code != ErrorCode::GroupIdNotFound.code());
+        groups.extend(found.map(|group| (group.group_id.to_string(), committed_offsets(group))));
+    }
+    Ok(groups)
+}
+
+/// The offsets of many queues of one coordinator, without retries.
+pub(crate) async fn of_queues(
+    admin: &mut Admin,
+    coordinator: i32,
+    names: &[&str],
+) -> Result<Vec<(String, Result<ShareOffsets, ApiError>)>, AdminError> {
+    let mut queues = Vec::new();
+    for names in names.chunks(GROUPS_PER_REQUEST) {
+        let request = ShareOffsets::request(names);
+        let response = admin.client().call_broker(coordinator, SHARE_OFFSETS_VERSION, &request).await?;
+        queues.extend(response.groups.iter().map(|it| (it.group_id.to_string(), ShareOffsets::from_response(it))));
+    }
+    Ok(queues)
 }
 
 /// A request for all offsets of several groups of one coordinator.

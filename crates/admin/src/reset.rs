@@ -7,10 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use vltava_client::admin::{ByPartition, EARLIEST, LATEST, Partition};
 use vltava_client::{Admin, AdminError, ClientError};
+use vltava_host::clock;
 
-use crate::failures::{Failures, cannot};
+pub use crate::failures::Mistake;
+use crate::failures::{Failures, cannot, some_of};
 use crate::groups::Group;
-use crate::place::Place;
+use crate::moves::name;
+use crate::place::{InvalidPlace, Place};
 use crate::progress::{OffsetKind, Offsets};
 use crate::{Notices, lookup};
 
@@ -54,15 +57,44 @@ pub async fn plan(
     target: Target,
     notices: &mut dyn Notices,
 ) -> anyhow::Result<Plan> {
+    plan_chosen(admin, group, kind, topics, &[], target, notices).await
+}
+
+/// As [`plan`], for the partitions of [`lookup::chosen_partitions`]. `indexes` need no topic if the group has only one.
+pub async fn plan_chosen(
+    admin: &mut Admin,
+    group: &str,
+    kind: OffsetKind,
+    topics: &[String],
+    indexes: &[i32],
+    target: Target,
+    notices: &mut dyn Notices,
+) -> anyhow::Result<Plan> {
     let progress = kind.read(admin, group).await.map_err(cannot_reset(group))?;
     let (old, current) = (progress.offsets(), Vec::from_iter(progress.topics().into_iter().cloned()));
     let partitions = match kind {
-        _ if !topics.is_empty() => lookup::partitions(admin, topics).await?,
+        _ if !topics.is_empty() => lookup::chosen_partitions(admin, topics, indexes).await?,
         _ if old.is_empty() => return Err(NoOffsets(group.to_owned()).into()),
+        _ if !indexes.is_empty() => lookup::chosen_partitions(admin, &current, indexes).await?,
         OffsetKind::Share => lookup::partitions(admin, &current).await?,
         OffsetKind::Committed => old.keys().cloned().collect(),
     };
-    let plan = plan_partitions(admin, group, partitions, target, &old, notices).await?;
+    if let Target::Shift(_) = target {
+        let unset = Vec::from_iter(partitions.iter().filter(|it| old.get(*it).is_none_or(Option::is_none)));
+        let is_named = |(topic, _): &&Partition| !indexes.is_empty() || !topics.is_empty() && !topics.contains(topic);
+        if unset.len() == partitions.len() || unset.iter().any(is_named) {
+            let unset = some_of(unset.into_iter().map(name));
+            return Err(Mistake(format!("{group} has no offset to shift in {unset}")).into());
+        }
+    }
+    let mut warnings = Vec::<String>::new();
+    let plan = plan_partitions(admin, group, partitions, target, &old, &mut warnings).await?;
+    if let Target::Place(place) = target {
+        place.check(plan.values().map(|change| change.end))?;
+    }
+    for warning in warnings.into_iter().chain(target.warning(&plan, clock::now().value())) {
+        notices.notice(warning)?;
+    }
     if let Some(warning) = progress.pending_warning(group, |partition| plan.contains_key(partition)) {
         notices.notice(warning)?;
     }
@@ -149,6 +181,30 @@ fn cannot_reset(group: &str) -> impl FnOnce(AdminError) -> anyhow::Error {
 }
 
 impl Target {
+    /// A place, or `+N` for a shift.
+    pub fn parse(text: &str, now_ms: i64) -> Result<Self, InvalidPlace> {
+        match text.parse() {
+            Ok(by) if text.starts_with('+') => Ok(Self::Shift(by)),
+            Ok(by) if text.starts_with('-') => Err(InvalidPlace::Negative(by)),
+            _ => Place::parse(text, now_ms).map(Self::Place),
+        }
+    }
+
+    /// What the author of a valid plan may not expect.
+    fn warning(self, plan: &Plan, now_ms: i64) -> Option<String> {
+        let moved = plan.values().filter(|change| change.old != Some(change.new)).count();
+        match self {
+            Self::Shift(1..) if moved > 1 => Some(format!("warning: this skips records in {moved} partitions")),
+            Self::Shift(by) if by != 0 && moved == 0 => {
+                Some("warning: no offset moves, because the log has no record in that direction".to_owned())
+            }
+            _ if self.time() > Some(now_ms) && plan.values().any(|change| change.requested.is_none()) => Some(
+                "warning: that time is in the future, which selects the end; without a zone it is in UTC".to_owned(),
+            ),
+            _ => None,
+        }
+    }
+
     fn time(self) -> Option<i64> {
         match self {
             Self::Place(Place::Time(time)) if time != EARLIEST && time != LATEST => Some(time),
@@ -175,6 +231,15 @@ impl Target {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_sign_is_never_dropped() {
+        assert_eq!(Target::parse("1", 0), Ok(Target::Place(Place::Offset(1))));
+        assert_eq!(Target::parse("+1", 0), Ok(Target::Shift(1)));
+        assert_eq!(Target::parse("-1", 0), Err(InvalidPlace::Negative(-1)));
+        assert_eq!(Target::parse("-1s", 5000), Ok(Target::Place(Place::Time(4000))));
+        assert_eq!(Target::parse("+1s", 5000), Err(InvalidPlace::Unknown));
+    }
 
     #[test]
     fn targets_in_a_log_from_10_to_20() {

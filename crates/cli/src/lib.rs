@@ -30,12 +30,11 @@ pub mod providers;
 pub mod settings_file;
 mod signals;
 pub mod text_file;
-mod time;
 mod watchdog;
 mod writer;
 pub mod zookeeper;
 
-use vltava_admin::{acl_names, failures, lookup, losses};
+use vltava_admin::{acl_names, failures, lookup, losses, time};
 
 #[allow(deprecated, reason = "exports the aliases at their released paths")]
 pub use compat::{connect, people};

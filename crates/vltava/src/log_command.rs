@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use serde_json::json;
-use vltava_cli::commands::report::{Format, Report};
+use vltava_cli::commands::report::{Format, Report, Selection};
 use vltava_cli::console::Console;
 use vltava_storage::{Depth, Finding, Inspection, Severity, StorageError, inspect};
 
@@ -27,6 +27,8 @@ pub struct LogArguments {
     /// How to show results.
     #[arg(short, long, value_enum, default_value_t)]
     output: Format,
+    #[command(flatten)]
+    selection: Selection,
 }
 
 /// Returns the exit code: 1 if a log is corrupt. A log that cannot be read is an error.
@@ -41,7 +43,7 @@ pub fn run(command: &LogCommand, console: &mut Console<'_>) -> anyhow::Result<u8
         Depth::Headers => segments(&inspection),
         Depth::Everything => findings(&inspection),
     };
-    console.text(report.show(arguments.output, console.colours))?;
+    console.text(arguments.selection.apply(&report)?.show(arguments.output, console.colours))?;
     if arguments.output == Format::Table {
         console.line(summary(&inspection))?;
     }
@@ -138,7 +140,7 @@ mod tests {
 
     fn verify(path: &Path, output: Format) -> (Option<u8>, String) {
         let (mut out, mut err) = (vec![], vec![]);
-        let command = LogCommand::Verify(LogArguments { path: path.to_owned(), output });
+        let command = LogCommand::Verify(LogArguments { path: path.to_owned(), output, selection: Default::default() });
         let code = run(&command, &mut Console::into_buffers(&mut out, &mut err)).ok();
         (code, String::from_utf8(out).expect("text"))
     }

@@ -24,6 +24,8 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use vltava::node::ErrorRecorder;
+use vltava_admin::units::Unit;
+use vltava_cli::commands::quantity;
 use vltava_security::AUDIT;
 
 use audit::AuditLayer;
@@ -49,7 +51,7 @@ pub struct LogFile {
 pub struct Rotation {
     /// Rotate a broker's log file before it exceeds this size.
     #[arg(long, value_name = "BYTES", default_value_t = Self::DEFAULT.log_max_bytes)]
-    #[arg(value_parser = clap::value_parser!(u64).range(4096..))]
+    #[arg(value_parser = quantity::<u64>(Unit::Bytes, 4096))]
     pub log_max_bytes: u64,
     /// How many log files a broker keeps, including the current one.
     #[arg(long, value_name = "COUNT", default_value_t = Self::DEFAULT.log_max_files)]

@@ -11,6 +11,7 @@ mod console;
 #[allow(clippy::print_stdout, clippy::print_stderr, reason = "a demo should end when its output is closed")]
 mod demo;
 mod health;
+mod help;
 mod http;
 mod image;
 mod import_command;
@@ -32,6 +33,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use vltava_admin::units::Unit;
 use vltava_cli::bootstrap::local_cluster;
 use vltava_cli::console::Console;
 use vltava_cli::{commands, kafka};
@@ -40,7 +42,7 @@ use quorum_command::QuorumCommand;
 
 /// A Kafka-compatible event streaming cluster in one binary.
 #[derive(Parser)]
-#[command(name = "vltava", version = vltava::VERSION, arg_required_else_help = true, after_help = tools_help())]
+#[command(name = "vltava", version = vltava::VERSION, arg_required_else_help = true, after_help = help::kafka_tools())]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -175,6 +177,7 @@ pub struct ClusterArguments {
     overrides: Vec<String>,
     /// How long to wait for all brokers to be ready.
     #[arg(long, default_value_t = 60, value_name = "SECONDS")]
+    #[arg(value_parser = commands::quantity::<u64>(Unit::SECONDS, 0))]
     start_timeout: u64,
     /// Require TLS, SCRAM logins and ACLs. Makes certificates, the user `admin` and its `client.properties`.
     #[arg(long)]
@@ -182,7 +185,8 @@ pub struct ClusterArguments {
     /// For tests: take free ports and a new directory, and leave nothing behind. It also ends when its parent does.
     #[arg(long, conflicts_with_all = ["data_dir", "base_port", "schema_registry_port"])]
     temporary: bool,
-    /// Read commands from standard input until its end: kill ID, pause ID, resume ID, restart ID, leader TOPIC PARTITION.
+    /// Read commands from standard input until its end: kill ID, pause ID, resume ID, restart ID, leader TOPIC PARTITION,
+    /// create TOPIC PARTITIONS, recover, logs.
     ///
     /// All output is JSON, one line for each command.
     #[arg(long, requires = "temporary", conflicts_with_all = ["data_dir", "base_port", "schema_registry_port"])]
@@ -261,7 +265,7 @@ fn main() -> ExitCode {
         Command::Kubernetes(command) => return run_client(async |console| kubernetes::run(command, console).await),
         Command::Completions { shell } => {
             let mut script = vec![];
-            let tools = tool_names().map(|name| clap::Command::new(name).about("Kafka's tool of this name"));
+            let tools = help::tool_names().map(|name| clap::Command::new(name).about("Kafka's tool of this name"));
             clap_complete::generate(shell, &mut program().subcommands(tools), "vltava", &mut script);
             std::io::stdout().write_all(&script).map_err(Into::into)
         }
@@ -272,7 +276,7 @@ fn main() -> ExitCode {
 
 /// The definition of the whole command line.
 fn program() -> clap::Command {
-    QuorumCommand::add_to(Arguments::command())
+    help::group_by_task(QuorumCommand::add_to(Arguments::command()))
 }
 
 fn exit_code(outcome: anyhow::Result<()>) -> ExitCode {
@@ -284,22 +288,6 @@ fn exit_code(outcome: anyhow::Result<()>) -> ExitCode {
             ExitCode::FAILURE
         }
     }
-}
-
-fn tool_names() -> impl Iterator<Item = &'static str> {
-    kafka::Tool::ALL.iter().filter(|tool| tool.is_implemented()).map(|tool| tool.name())
-}
-
-/// The end of `vltava --help`. Kafka's tools parse their own options, so they are not among the commands.
-fn tools_help() -> String {
-    let mut names: Vec<&str> = tool_names().collect();
-    names.sort_unstable();
-    let rows: Vec<String> = names.chunks(2).map(|row| format!("  {:<36}{}", row[0], row[1..].concat())).collect();
-    format!(
-        "Kafka's tools, with Kafka's options and output:\n{}\n\nRun one by its name, or link them with `vltava \
-         install-links`:\n  vltava kafka-topics --bootstrap-server localhost:9092 --list",
-        rows.iter().map(|row| row.trim_end()).collect::<Vec<_>>().join("\n")
-    )
 }
 
 /// Runs a client command on a single-threaded runtime.

@@ -10,7 +10,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-use vltava_cli::commands::report::{Format, Report};
+use vltava_cli::commands::report::{Format, Report, Selection};
 use vltava_cli::commands::{Common, Outcome, republish};
 use vltava_cli::console::Console;
 use vltava_storage::{PartitionName, SetAsideItem, SetAsideStore, request_adoption};
@@ -28,6 +28,8 @@ pub enum SetAsideCommand {
         /// How to show results.
         #[arg(short, long, value_enum, default_value_t)]
         output: Format,
+        #[command(flatten)]
+        selection: Selection,
     },
     /// Write the intact records of an item to standard output, as JSON lines.
     Export {
@@ -70,7 +72,7 @@ pub struct Adopt {
 /// Returns the exit code.
 pub async fn run(command: SetAsideCommand, console: &mut Console<'_>) -> u8 {
     let outcome = match command {
-        SetAsideCommand::List { directory, output } => list(&directory, output, console),
+        SetAsideCommand::List { directory, output, selection } => list(&directory, output, &selection, console),
         SetAsideCommand::Export { item } => export(&item, console),
         SetAsideCommand::Adopt(arguments) => adopt(&arguments, console).await,
         SetAsideCommand::Drop { items } => drop_items(&items, console),
@@ -80,7 +82,7 @@ pub async fn run(command: SetAsideCommand, console: &mut Console<'_>) -> u8 {
     1
 }
 
-fn list(path: &Path, format: Format, console: &mut Console<'_>) -> Outcome {
+fn list(path: &Path, format: Format, selection: &Selection, console: &mut Console<'_>) -> Outcome {
     let directories = discovery::find_logs(path).with_context(|| format!("cannot list {}", path.display()))?;
     ensure!(!directories.is_empty(), "found no log directory in {}", path.display());
     let mut report = Report::new(&["path", "reason", "topic_id", "bytes", "age_seconds", "replaced"]);
@@ -96,7 +98,7 @@ fn list(path: &Path, format: Format, console: &mut Console<'_>) -> Outcome {
             ]);
         }
     }
-    Ok(console.text(report.show(format, console.colours))?)
+    Ok(console.text(selection.apply(&report)?.show(format, console.colours))?)
 }
 
 fn export(item: &Path, console: &mut Console<'_>) -> Outcome {

@@ -15,6 +15,7 @@ use super::desired::{
     DEFAULT_ENTITY, Desired, FileError, HIDDEN, Place, Quota, Resource, Schema, Setting, Settings, Topic, User,
 };
 use crate::acl_names;
+use crate::units;
 use yaml::{Node, Value};
 
 const SECTIONS: [&str; 6] = ["topics", "configs", "users", "acls", "quotas", "schemas"];
@@ -153,6 +154,12 @@ impl Desired {
                 }
                 _ => (Some(node.text()?).filter(|text| *text != HIDDEN).map(str::to_owned), false),
             };
+            let value = match value.as_deref().map(|text| units::config_value(name, text)) {
+                Some(Ok(number)) => Some(number),
+                // The message would quote a secret.
+                Some(Err(error)) if !is_secret => return Err(node.place.error(error)),
+                _ => value,
+            };
             values.insert(name.clone(), Setting { place: node.place.clone(), value, is_secret });
         }
         let first = self.configs.insert(resource, Settings { place: node.place.clone(), values });
@@ -247,7 +254,11 @@ impl Desired {
     ) -> Outcome {
         let mut limits = BTreeMap::new();
         for (key, node) in nodes {
-            let limit: f64 = node.parse("a number")?;
+            let limit: f64 = match units::config_value(key, node.text()?).map(|number| number.parse()) {
+                Ok(Ok(limit)) => limit,
+                Ok(Err(_)) => node.parse("a number")?,
+                Err(error) => return Err(node.place.error(error)),
+            };
             if !limit.is_finite() {
                 return Err(node.place.error("a limit must be finite"));
             }

@@ -129,7 +129,7 @@ impl State {
         match admin.list_config_resources(ConfigResourceType::Group).await {
             Ok(groups) => resources.extend(groups.into_iter().map(Resource::Group)),
             // Kafka before 4.1 cannot list them.
-            Err(AdminError::Client(error)) if !error.is_retriable() => {}
+            Err(error) if error.is_unsupported() => {}
             Err(error) => return Err(cannot("list the groups with configs")(error)),
         }
         resources.extend(state.topics.keys().cloned().map(Resource::Topic));

@@ -6,18 +6,14 @@ use vltava_client::admin::{BrokerAddress, Partition};
 use vltava_client::{Admin, AdminError};
 use vltava_protocol::messages::streams_group_describe_response::{Assignment, DescribedGroup, Subtopology};
 use vltava_protocol::streams::ASSIGNOR;
-use vltava_protocol::versions::ApiKey;
 use vltava_types::ErrorCode;
 
-use super::{Group, Kind, Member, coordinator_serves, has_code, if_found};
+use super::{Group, Kind, Member, has_code, if_found};
 use crate::lookup::partitions_of;
 
 impl Group {
     /// `None` unless it is a streams group.
     pub async fn describe_streams(admin: &mut Admin, name: &str) -> Result<Option<Self>, AdminError> {
-        if !coordinator_serves(admin, name, ApiKey::StreamsGroupDescribe).await? {
-            return Ok(None);
-        }
         let described = admin.describe_streams_group(name).await;
         if has_code(&described, ErrorCode::UnsupportedVersion) {
             return Ok(None);

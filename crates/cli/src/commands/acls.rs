@@ -10,7 +10,7 @@ use vltava_acl::{
 };
 
 use super::report::Report;
-use super::{Common, Outcome};
+use super::{Common, Listing, Outcome};
 use crate::acl_names;
 use crate::console::Console;
 use crate::failures::{Failures, cannot};
@@ -37,7 +37,7 @@ pub struct List {
     #[command(flatten)]
     resources: Resources,
     #[command(flatten)]
-    common: Common,
+    common: Listing,
 }
 
 #[derive(Debug, Args)]
@@ -101,7 +101,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
     match command {
         Command::List(List { principal, resources, common }) => {
             let filter = AclFilter { principal, pattern_type: PatternFilter::Match, ..AclFilter::default() };
-            show(find(&resources.filters(&filter), &common, console).await?, &common, console)
+            common.show(&report(find(&resources.filters(&filter), &common, console).await?), console)
         }
         Command::Allow(arguments) => add(&arguments, Permission::Allow, console).await,
         Command::Deny(arguments) => add(&arguments, Permission::Deny, console).await,
@@ -134,7 +134,7 @@ async fn add(arguments: &Add, permission: Permission, console: &mut Console<'_>)
     let created = acls.into_iter().zip(results).filter_map(|(acl, result)| failures.check(&acl, result).map(|()| acl));
     let created: Vec<AclBinding> = created.collect();
     if !created.is_empty() {
-        show(created, &arguments.common, console)?;
+        arguments.common.show(&report(created), console)?;
     }
     failures.finish()
 }
@@ -174,7 +174,7 @@ async fn delete(arguments: Delete, console: &mut Console<'_>) -> Outcome {
         console.complain(format_args!("warning: {unmatched}"))?;
     }
     if !acls.is_empty() {
-        show(acls, &common, console)?;
+        common.show(&report(acls), console)?;
     }
     failures.finish()
 }
@@ -188,7 +188,7 @@ async fn find(filters: &[AclFilter], common: &Common, console: &mut Console<'_>)
     Ok(acls)
 }
 
-fn show(mut acls: Vec<AclBinding>, common: &Common, console: &mut Console<'_>) -> Outcome {
+fn report(mut acls: Vec<AclBinding>) -> Report {
     acls.sort();
     acls.dedup();
     let mut report = Report::new(&["principal", "permission", "operation", "resource_type", "pattern", "name", "host"]);
@@ -198,7 +198,7 @@ fn show(mut acls: Vec<AclBinding>, common: &Common, console: &mut Console<'_>) -
         let cells = [&acl.principal, permission, operation, resource_type, pattern, &acl.resource_name, &acl.host];
         report.push(cells.into_iter().map(|cell: &str| json!(cell)).collect());
     }
-    common.show(&report, console)
+    report
 }
 
 impl Resources {

@@ -6,16 +6,16 @@ use serde_json::json;
 use vltava_admin::balancer::messages::{Broker, Move, Request, Status};
 use vltava_admin::balancer::{Client, PAUSED};
 
-use super::report::{Format, Report, yaml_value};
-use super::{Common, Outcome, can_stop};
+use super::report::{Format, Report, Selection, yaml_value};
+use super::{Common, Listing, Outcome, can_stop};
 use crate::console::Console;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Show the mode, the brokers' conditions, the moves in progress, and what cannot move.
-    Status(Common),
+    Status(Listing),
     /// Show what the mode `continuous` would move now, and why. Changes nothing.
-    Plan(Common),
+    Plan(Listing),
     /// Start no more moves. Those in progress complete.
     Pause(Common),
     /// End a pause.
@@ -68,10 +68,14 @@ pub async fn activate(StateArguments { common, brokers }: StateArguments, consol
     common.show(&brokers_report(&changed), console)
 }
 
-async fn status(common: &Common, console: &mut Console<'_>) -> Outcome {
+async fn status(common: &Listing, console: &mut Console<'_>) -> Outcome {
+    anyhow::ensure!(
+        common.output == Format::Table || common.selection.is_empty(),
+        "only the tables of a status sort and filter"
+    );
     let status = Client::new(common.admin(console).await?).ask(&Request::Describe).await?;
     match common.output {
-        Format::Table => console.text(overview(&status, console.colours))?,
+        Format::Table => console.text(overview(&status, &common.selection, console.colours)?)?,
         Format::Json => console.line(serde_json::to_string_pretty(&status)?)?,
         Format::Yaml => {
             for (name, value) in json!(status).as_object().into_iter().flatten() {
@@ -82,7 +86,7 @@ async fn status(common: &Common, console: &mut Console<'_>) -> Outcome {
     Ok(())
 }
 
-async fn plan(common: &Common, console: &mut Console<'_>) -> Outcome {
+async fn plan(common: &Listing, console: &mut Console<'_>) -> Outcome {
     let preview = Client::new(common.admin(console).await?).preview(vec![], None).await?;
     let mut report = Report::new(&["topic", "partition", "from", "to", "reason", "bytes"]);
     for Move { topic, partition, from, to, reason, bytes, .. } in &preview.moves {
@@ -111,15 +115,16 @@ async fn unpin(UnpinArguments { common, topics }: UnpinArguments, console: &mut 
 }
 
 /// Sections that are separated by empty lines.
-fn overview(status: &Status, colours: bool) -> String {
-    let mut sections = vec![summary(status), brokers_report(&status.brokers).show(Format::Table, colours)];
+fn overview(status: &Status, selection: &Selection, colours: bool) -> anyhow::Result<String> {
+    let tables = selection.apply_each(&[&brokers_report(&status.brokers), &moves_report(&status.running)])?;
+    let mut sections = vec![summary(status), tables[0].show(Format::Table, colours)];
     if !status.running.is_empty() {
-        sections.push(moves_report(&status.running).show(Format::Table, colours));
+        sections.push(tables[1].show(Format::Table, colours));
     }
     if !status.obstacles.is_empty() {
         sections.push(status.obstacles.iter().map(|it| format!("{}: {it}\n", it.reason)).collect());
     }
-    sections.join("\n")
+    Ok(sections.join("\n"))
 }
 
 fn summary(status: &Status) -> String {
@@ -161,7 +166,7 @@ fn brokers_report(brokers: &[Broker]) -> Report {
 }
 
 fn moves_report(moves: &[Move]) -> Report {
-    let columns = ["topic", "partition", "from", "to", "reason", "copied", "time_left", "obstacle"];
+    let columns = ["topic", "partition", "from", "to", "reason", "copied_bytes", "bytes", "time_left_ms", "obstacle"];
     let mut report = Report::new(&columns).with_alarm(|name, value| name == "obstacle" && !value.is_null());
     for running in moves {
         report.push(vec![
@@ -170,8 +175,9 @@ fn moves_report(moves: &[Move]) -> Report {
             json!(running.from),
             json!(running.to),
             json!(running.reason),
-            json!(format!("{} of {}", HumanBytes(running.copied_bytes), HumanBytes(running.bytes))),
-            json!(time(running.remaining_ms)),
+            json!(running.copied_bytes),
+            json!(running.bytes),
+            json!(running.remaining_ms),
             json!(running.obstacle),
         ]);
     }

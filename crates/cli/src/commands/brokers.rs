@@ -11,7 +11,7 @@ use super::balancer::{StateArguments, activate, maintain};
 use super::drain::{self, DrainArguments};
 use super::rebalance::{self, RebalanceArguments};
 use super::report::Report;
-use super::{Common, Outcome, can_stop};
+use super::{Listing, Outcome, can_stop};
 use crate::console::Console;
 use crate::failures::cannot;
 
@@ -19,7 +19,7 @@ use crate::failures::cannot;
 #[command(args_conflicts_with_subcommands = true)]
 pub struct BrokersArguments {
     #[command(flatten)]
-    common: Common,
+    common: Listing,
     #[command(subcommand)]
     command: Option<BrokersCommand>,
 }
@@ -43,7 +43,7 @@ enum BrokersCommand {
 #[derive(Debug, Args)]
 struct ListArguments {
     #[command(flatten)]
-    common: Common,
+    common: Listing,
 }
 
 /// Returns the exit code.
@@ -61,7 +61,7 @@ pub async fn brokers(arguments: BrokersArguments, console: &mut Console<'_>) -> 
 }
 
 /// Lists the registered brokers, including fenced ones.
-async fn list(common: &Common, console: &mut Console<'_>) -> Outcome {
+async fn list(common: &Listing, console: &mut Console<'_>) -> Outcome {
     let cluster = common.admin(console).await?.describe_cluster(true).await.map_err(cannot("list brokers"))?;
     let mut report = Report::new(&["broker", "host", "port", "rack", "state"])
         .with_alarm(|name, value| name == "state" && *value != json!("live"));
@@ -80,7 +80,7 @@ async fn list(common: &Common, console: &mut Console<'_>) -> Outcome {
 #[derive(Debug, Args)]
 pub struct QuorumArguments {
     #[command(flatten)]
-    common: Common,
+    common: Listing,
 }
 
 /// The nodes of the metadata quorum.
@@ -131,10 +131,10 @@ mod tests {
             observers: vec![replica(3, 100, 990)],
         });
         expect![[r#"
-            NODE  ROLE     LOG END OFFSET  LAG  LAST FETCH MS AGO  DIRECTORY
-               1  voter                80   20                100  AAAAAAAAAAAAAAAAAAAAAA
-               2  leader              100    0                  -  AAAAAAAAAAAAAAAAAAAAAA
-               3  learner             100    0                 10  AAAAAAAAAAAAAAAAAAAAAA
+            NODE  ROLE     LOG END OFFSET  LAG  LAST FETCH AGO  DIRECTORY
+               1  voter                80   20           100ms  AAAAAAAAAAAAAAAAAAAAAA
+               2  leader              100    0               -  AAAAAAAAAAAAAAAAAAAAAA
+               3  learner             100    0            10ms  AAAAAAAAAAAAAAAAAAAAAA
         "#]]
         .assert_eq(&members(&quorum, 1000).show(Format::Table, false));
     }

@@ -4,12 +4,11 @@ use std::cmp::Reverse;
 
 use anyhow::ensure;
 use clap::Args;
-use indicatif::HumanBytes;
 use serde_json::{Value, json};
 use vltava_admin::clients::{Client, Clients, list};
 
 use super::report::{Format, Report};
-use super::{Common, Outcome};
+use super::{Listing, Outcome};
 use crate::console::Console;
 
 type Column = (&'static str, fn(&Client) -> Value);
@@ -38,9 +37,7 @@ const TOTALS: &[Column] = &[
     CLIENT_ID,
     ADDRESS,
     ("errors", errors),
-    ("throttled", |it| {
-        json!((it.total.throttled_ms > 0).then(|| format!("{} s", it.total.throttled_ms.div_ceil(1000))))
-    }),
+    ("throttled_ms", |it| json!((it.total.throttled_ms > 0).then_some(it.total.throttled_ms))),
     ("producer_ids", |it| json!(it.total.new_producer_ids)),
     ("connects", |it| json!(it.total.new_connections)),
     ("bytes", |it| bytes((it.total.bytes_in + it.total.bytes_out) as f64)),
@@ -74,18 +71,24 @@ pub struct Arguments {
     #[arg(long)]
     topic: Option<String>,
     #[command(flatten)]
-    common: Common,
+    common: Listing,
 }
 
 pub async fn run(Arguments { topic, common }: Arguments, console: &mut Console<'_>) -> Outcome {
-    let Clients { mut clients, notes, gaps } = list(&mut common.admin(console).await?, topic).await?;
+    let Clients { clients, notes, gaps } = list(&mut common.admin(console).await?, topic).await?;
+    // A column of any table selects the same clients in all of them.
+    let all = report(&[RATES, TOTALS, DETAILS].concat(), &Vec::from_iter(&clients));
+    let mut clients = Vec::from_iter(common.selection.indexes(&all)?.into_iter().map(|index| &clients[index]));
+    let text = |columns, clients: &[&Client], colours| report(columns, clients).show(common.output, colours);
     if common.output == Format::Table {
-        common.show(&report(RATES, &clients), console)?;
+        console.text(text(RATES, &clients, console.colours))?;
         console.line("\nSince the brokers started:")?;
-        clients.sort_by(Client::by_total_noise);
-        common.show(&report(TOTALS, &clients), console)?;
+        if !common.selection.sorts() {
+            clients.sort_by(|one, other| Client::by_total_noise(one, other));
+        }
+        console.text(text(TOTALS, &clients, console.colours))?;
     } else {
-        common.show(&report(DETAILS, &clients), console)?;
+        console.text(text(DETAILS, &clients, false))?;
     }
     for note in notes {
         console.complain(format_args!("note: {note}"))?;
@@ -94,7 +97,7 @@ pub async fn run(Arguments { topic, common }: Arguments, console: &mut Console<'
     Ok(())
 }
 
-fn report(columns: &[Column], clients: &[Client]) -> Report {
+fn report(columns: &[Column], clients: &[&Client]) -> Report {
     let mut report = Report::new(&Vec::from_iter(columns.iter().map(|(name, _)| *name)));
     for client in clients {
         report.push(columns.iter().map(|(_, value)| value(client)).collect());
@@ -116,7 +119,7 @@ fn errors(client: &Client) -> Value {
 }
 
 fn bytes(count: f64) -> Value {
-    json!((count > 0.0).then(|| HumanBytes(count.ceil() as u64).to_string()))
+    json!((count > 0.0).then_some(count.ceil() as u64))
 }
 
 fn time(ms: i64) -> Value {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use clap::Args;
+use vltava_admin::units::Unit;
 use vltava_client::admin::QuorumState;
 use vltava_client::{Admin, Settings};
 
@@ -42,9 +43,9 @@ pub struct Common {
     /// unless brokers or a properties file are given].
     #[arg(long, env = "VLTAVA_PROFILE", value_name = "NAME")]
     profile: Option<String>,
-    /// Give up after this many seconds. Commands that write, read or move records give up after this long without
-    /// progress.
-    #[arg(long, default_value_t = 10, value_name = "SECONDS")]
+    /// Give up after this many seconds, or after a duration such as 2m. Commands that write, read or move records give
+    /// up after this long without progress.
+    #[arg(long, default_value_t = 10, value_name = "SECONDS", value_parser = super::quantity::<u64>(Unit::SECONDS, 0))]
     timeout: u64,
     /// How to show results.
     #[arg(short, long, value_enum, default_value_t)]

@@ -1,13 +1,14 @@
 //! `vltava configs`.
 
 use clap::{Args, Subcommand, ValueEnum};
-use serde_json::json;
+use serde_json::{Value, json};
+use vltava_admin::units::config_text;
 use vltava_client::admin::{ConfigChange, ConfigResourceType};
 use vltava_client::{Admin, AdminError, ApiError};
 use vltava_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 
 use super::report::Report;
-use super::{Common, Outcome, pair};
+use super::{Common, Listing, Outcome, config};
 use crate::console::Console;
 use crate::failures::cannot;
 use crate::ignored_configs;
@@ -18,20 +19,20 @@ pub enum Command {
     /// Show the configs that are set on an entity, or all of its effective configs.
     Describe {
         #[command(flatten)]
-        common: Common,
+        common: Listing,
         #[command(flatten)]
         entity: Entity,
         /// Include defaults.
         #[arg(long)]
         all: bool,
     },
-    /// Set configs.
+    /// Set configs. Durations and sizes may have units, as in retention.ms=7d or retention.bytes=10GB.
     Set {
         #[command(flatten)]
         common: Common,
         #[command(flatten)]
         entity: Entity,
-        #[arg(required = true, value_name = "NAME=VALUE", value_parser = pair)]
+        #[arg(required = true, value_name = "NAME=VALUE", value_parser = config)]
         configs: Vec<(String, String)>,
     },
     /// Set configs back to their defaults.
@@ -62,6 +63,31 @@ enum Kind {
 }
 
 impl Entity {
+    pub(super) fn topic(name: &str) -> Self {
+        Self { kind: Kind::Topic, entity: name.to_owned() }
+    }
+
+    /// Without `all`, only the configs that are set.
+    pub(super) async fn describe(&self, admin: &mut Admin, all: bool) -> anyhow::Result<Report> {
+        Ok(report(&mut self.entries(admin).await?, |entry| all || is_set(entry)))
+    }
+
+    /// The configs that are set, and those that decide what a topic keeps.
+    pub(super) async fn summarize(&self, admin: &mut Admin) -> anyhow::Result<Report> {
+        Ok(report(&mut self.entries(admin).await?, |entry| is_set(entry) || RETENTION.contains(&entry.name.as_str())))
+    }
+
+    async fn entries(&self, admin: &mut Admin) -> anyhow::Result<Vec<DescribeConfigsResourceResult>> {
+        let resource = (self.resource_type(), self.name().to_owned());
+        let what = || cannot(format!("describe {}", self.entity));
+        let mut entries = vec![];
+        for result in admin.describe_configs(self.broker(), &[resource]).await.map_err(what())? {
+            ApiError::check(result.error_code, result.error_message.as_ref()).map_err(|error| what()(error.into()))?;
+            entries.extend(result.configs);
+        }
+        Ok(entries)
+    }
+
     const fn resource_type(&self) -> ConfigResourceType {
         match self.kind {
             Kind::Topic => ConfigResourceType::Topic,
@@ -100,17 +126,8 @@ const RETENTION: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms
 pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
     match command {
         Command::Describe { common, entity, all } => {
-            let resource = (entity.resource_type(), entity.name().to_owned());
-            let what = || cannot(format!("describe {}", entity.entity));
-            let results =
-                common.admin(console).await?.describe_configs(entity.broker(), &[resource]).await.map_err(what())?;
-            let mut entries = vec![];
-            for result in results {
-                ApiError::check(result.error_code, result.error_message.as_ref())
-                    .map_err(|error| what()(error.into()))?;
-                entries.extend(result.configs);
-            }
-            common.show(&report(&mut entries, all), console)
+            let report = entity.describe(&mut common.admin(console).await?, all).await?;
+            common.show(&report, console)
         }
         Command::Set { common, entity, configs } => {
             let set = |(name, value)| ConfigChange { name, value: Some(value) };
@@ -141,10 +158,23 @@ fn list(changes: &[ConfigChange]) -> String {
 /// `ConfigSource`s of defaults and of properties files.
 const NOT_SET_HERE: [i8; 2] = [4, 5];
 
-fn report(entries: &mut [DescribeConfigsResourceResult], all: bool) -> Report {
+fn is_set(entry: &DescribeConfigsResourceResult) -> bool {
+    !NOT_SET_HERE.contains(&entry.config_source)
+}
+
+/// For a table whose first columns are a config's name and its value.
+pub(super) fn value_text(column: &str, row: &[Value]) -> Option<String> {
+    let value = row[1].as_str().filter(|_| column == "value")?;
+    config_text(row[0].as_str()?, value).map(|text| format!("{value} ({text})"))
+}
+
+fn report(
+    entries: &mut [DescribeConfigsResourceResult],
+    is_shown: impl Fn(&DescribeConfigsResourceResult) -> bool,
+) -> Report {
     entries.sort_by_key(|entry| entry.name.clone());
-    let mut report = Report::new(&["config", "value", "source", "read_only"]);
-    for entry in entries.iter().filter(|entry| all || !NOT_SET_HERE.contains(&entry.config_source)) {
+    let mut report = Report::new(&["config", "value", "source", "read_only"]).with_text(value_text);
+    for entry in entries.iter().filter(|entry| is_shown(entry)) {
         let value = if entry.is_sensitive { None } else { entry.value.as_ref().map(ToString::to_string) };
         report.push(vec![
             json!(entry.name.as_str()),
@@ -162,7 +192,7 @@ mod tests {
     use vltava_protocol::make;
 
     use super::super::report::Format;
-    use super::{DescribeConfigsResourceResult, report};
+    use super::{DescribeConfigsResourceResult, is_set, report};
 
     #[test]
     fn defaults_are_shown_on_demand_and_secrets_never() {
@@ -180,7 +210,7 @@ mod tests {
             b       v      DYNAMIC_TOPIC_CONFIG   no
             c       -      DYNAMIC_BROKER_CONFIG  no
         "#]]
-        .assert_eq(&report(&mut entries, false).show(Format::Table, false));
-        assert_eq!(report(&mut entries, true).show(Format::Table, false).lines().count(), 4);
+        .assert_eq(&report(&mut entries, is_set).show(Format::Table, false));
+        assert_eq!(report(&mut entries, |_| true).show(Format::Table, false).lines().count(), 4);
     }
 }

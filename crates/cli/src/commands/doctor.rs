@@ -8,6 +8,7 @@ use clap::Args;
 use serde_json::json;
 use vltava_admin::health::{self, Item, Severity, Verdict};
 use vltava_admin::remedies::Remedy;
+use vltava_admin::units::Unit;
 
 use super::Common;
 use super::report::{Format, Report};
@@ -19,6 +20,7 @@ use crate::console::Console;
 pub struct Arguments {
     /// Report transactions that have been open for longer than this.
     #[arg(long, default_value_t = health::MAX_TRANSACTION_AGE_SECONDS, value_name = "SECONDS")]
+    #[arg(value_parser = super::quantity::<u32>(Unit::SECONDS, 0))]
     max_transaction_age: u32,
     /// Also go through the checklist for production: replication, racks, security, open files, backups and commit times.
     #[arg(long)]

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use vltava_admin::events::{Filter, Reader, Record, Timeline, printable};
 use vltava_host::clock;
 
-use super::report::{Format, Report};
+use super::report::{Format, Report, Selection};
 use super::{Common, Outcome};
 use crate::console::Console;
 use period::{When, local_zone, period, shown, when};
@@ -69,6 +69,8 @@ pub struct Arguments {
     #[arg(short, long)]
     follow: bool,
     #[command(flatten)]
+    selection: Selection,
+    #[command(flatten)]
     common: Common,
 }
 
@@ -76,23 +78,26 @@ pub struct Arguments {
 struct Layout {
     format: Format,
     is_following: bool,
+    selection: Selection,
     zone: TimeZone,
     time_width: usize,
     kind_width: usize,
 }
 
 pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
-    let Arguments { since, until, topic, group, broker, kind: kinds, limit, follow, common } = arguments;
+    let Arguments { since, until, topic, group, broker, kind: kinds, limit, follow, selection, common } = arguments;
     let (zone, now_ms, format) = (local_zone(), clock::now().value(), common.output);
     let (since_ms, until_ms) = period(since, until, now_ms, &zone);
     ensure!(since_ms.zip(until_ms).is_none_or(|(since, until)| since <= until), "--until is before --since");
+    ensure!(!follow || !selection.sorts(), "--follow shows events as they happen, and cannot sort them");
+    selection.apply(&Report::new(&COLUMNS))?;
     let has_kinds = !kinds.is_empty();
     let (admin, filter) = (common.admin(console).await?, Filter { since_ms, until_ms, topic, group, broker, kinds });
     let mut reader = if format == Format::Table { Reader::new(admin, filter) } else { Reader::verbatim(admin, filter) };
     let timeline = reader.read(limit).await?;
     let kinds = timeline.events.iter().map(|event| event.kind.as_str()).chain(follow.then_some(LONGEST_KIND));
     let (time_width, kind_width) = (shown(now_ms, &zone).len(), kinds.map(str::len).max().unwrap_or(0));
-    let layout = Layout { format, is_following: follow, zone, time_width, kind_width };
+    let layout = Layout { format, is_following: follow, selection, zone, time_width, kind_width };
     if format == Format::Table && (follow || !timeline.events.is_empty()) {
         console.line(layout.row("TIME", "NODE", "KIND", "EVENT"))?;
     }
@@ -149,6 +154,9 @@ fn warn_of_missing(
 
 impl Layout {
     fn show(&self, events: &[Record], console: &mut Console<'_>) -> Outcome {
+        let mut report = Report::new(&COLUMNS);
+        events.iter().for_each(|event| report.push(values(event)));
+        let events = Vec::from_iter(self.selection.indexes(&report)?.into_iter().map(|index| &events[index]));
         match self.format {
             Format::Table => {
                 for event in events {
@@ -169,11 +177,7 @@ impl Layout {
                 }
             }
             Format::Yaml if self.is_following && events.is_empty() => {}
-            Format::Json | Format::Yaml => {
-                let mut report = Report::new(&COLUMNS);
-                events.iter().for_each(|event| report.push(values(event)));
-                console.text(report.show(self.format, false))?;
-            }
+            Format::Json | Format::Yaml => console.text(self.selection.apply(&report)?.show(self.format, false))?,
         }
         Ok(())
     }

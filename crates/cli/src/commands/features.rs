@@ -10,7 +10,7 @@ use vltava_client::admin::UpgradeType;
 use vltava_types::ErrorCode;
 
 use super::report::Report;
-use super::{Common, Outcome, pair};
+use super::{Common, Listing, Outcome, pair};
 use crate::console::Console;
 use crate::failures::cannot;
 
@@ -18,7 +18,7 @@ use crate::failures::cannot;
 #[command(args_conflicts_with_subcommands = true)]
 pub struct Arguments {
     #[command(flatten)]
-    common: Common,
+    common: Listing,
     #[command(subcommand)]
     command: Option<Command>,
 }
@@ -27,7 +27,7 @@ pub struct Arguments {
 enum Command {
     /// Show supported and finalized levels. This is the default.
     #[command(visible_alias = "describe")]
-    List(Common),
+    List(Listing),
     /// Finalize the newest levels, or the given ones. Older releases cannot run in the cluster afterwards.
     Upgrade(Update),
     /// Lower finalized levels. A feature cannot be disabled.
@@ -57,7 +57,7 @@ pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
     }
 }
 
-async fn list(common: &Common, console: &mut Console<'_>) -> Outcome {
+async fn list(common: &Listing, console: &mut Console<'_>) -> Outcome {
     let features = common.admin(console).await?.describe_features(None).await.map_err(cannot("describe features"))?;
     let mut report = Report::new(&["feature", "finalized", "min_supported", "max_supported"]);
     for (name, levels) in features.by_name {

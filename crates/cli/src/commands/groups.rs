@@ -1,5 +1,6 @@
 //! `vltava groups`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Subcommand;
@@ -8,53 +9,46 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use vltava_admin::events::printable;
 use vltava_admin::failures::some_of;
+use vltava_admin::groups::overview::{self, Reader};
 use vltava_admin::groups::{Group, Row, rebalances};
 use vltava_admin::lag::Lag;
 use vltava_admin::probe::Probe;
-use vltava_admin::reset::{self, Target};
 use vltava_admin::retention::{Expiry, Outlook};
 use vltava_client::Admin;
 use vltava_protocol::messages::list_groups_response::ListedGroup;
 
 use super::report::{Format, Report};
-use super::{Common, Outcome};
+use super::reset::ResetOptions;
+use super::{Common, Listing, Outcome};
 use crate::console::Console;
 use crate::failures::{Failures, cannot};
-use crate::place::{Place, place};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// List groups.
+    /// List groups with their lag.
     List {
         #[command(flatten)]
-        common: Common,
+        common: Listing,
     },
     /// Show what a group consumes, how far it is behind, what it has missed, and why it rebalances.
     Describe {
         #[command(flatten)]
-        common: Common,
+        common: Listing,
         group: String,
     },
     /// Show the members of a group.
     Members {
         #[command(flatten)]
-        common: Common,
+        common: Listing,
         group: String,
     },
-    /// Set the offsets of a group without members.
+    /// Set the offsets of a group without members, in all its partitions or in some.
     Reset {
         #[command(flatten)]
         common: Common,
         group: String,
-        /// The topics; those that the group has offsets for if not given.
-        #[arg(short, long = "topic")]
-        topics: Vec<String>,
-        /// earliest, latest, an offset, a time (2025-01-31T09:30:00Z; UTC without a zone) or an age (15m).
-        #[arg(long, value_name = "PLACE", value_parser = place, allow_hyphen_values = true)]
-        to: Place,
-        /// Do it, instead of showing what would be done.
-        #[arg(long)]
-        execute: bool,
+        #[command(flatten)]
+        options: ResetOptions,
     },
     /// Delete groups without members, with all their offsets.
     Delete {
@@ -71,7 +65,11 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
             let mut admin = common.admin(console).await?;
             let probe = Probe::new(&mut admin, "list groups").await?;
             let groups = probe.watch(admin.list_groups(&[], &[])).await?;
-            common.show(&list(&groups), console)
+            let readers = match common.time_for("lag", &admin) {
+                Some(limit) => Some(readers(&mut admin, None, limit, console).await?),
+                None => None,
+            };
+            common.show(&list(&groups, readers.as_ref()), console)
         }
         Command::Describe { common, group } => {
             let mut admin = common.admin(console).await?;
@@ -98,9 +96,9 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
             let described = describe(&mut common.admin(console).await?, &group).await?;
             common.show(&members(&described), console)
         }
-        Command::Reset { common, group, topics, to, execute } => {
+        Command::Reset { common, group, options } => {
             let mut admin = common.admin(console).await?;
-            common.show(&reset_offsets(&mut admin, &group, &topics, to, execute, console).await?, console)
+            common.show(&options.run(&mut admin, &group, console).await?, console)
         }
         Command::Delete { common, groups } => {
             let mut admin = common.admin(console).await?;
@@ -146,48 +144,45 @@ pub(super) async fn explain(admin: &mut Admin, group: &str, common: &Common, con
     Ok(())
 }
 
-/// `vltava queues reset` too.
-pub(super) async fn reset_offsets(
+/// The groups with offsets, in `topic` or anywhere. Warns of what is missing.
+pub(super) async fn readers(
     admin: &mut Admin,
-    group: &str,
-    topics: &[String],
-    to: Place,
-    execute: bool,
+    topic: Option<&str>,
+    limit: Duration,
     console: &mut Console<'_>,
-) -> anyhow::Result<Report> {
-    let kind = reset::kind_of(admin, group).await?;
-    let plan = reset::plan(admin, group, kind, topics, Target::Place(to), console).await?;
-    match execute {
-        true => reset::apply(admin, group, kind, &reset::new_offsets(&plan)).await?,
-        false => console.complain("nothing is changed without --execute")?,
-    }
-    let mut report = Report::new(&["topic", "partition", "old_offset", "new_offset"]);
-    for ((topic, partition), change) in plan {
-        report.push(vec![json!(topic), json!(partition), json!(change.old), json!(change.new)]);
-    }
-    Ok(report)
+) -> anyhow::Result<BTreeMap<String, Reader>> {
+    let (groups, gaps) = match Box::pin(overview::lags(admin, topic, limit)).await {
+        Ok(overview) => (overview.groups, overview.gaps),
+        Err(error) => (BTreeMap::new(), vec![format!("no offsets of groups: {error}")]),
+    };
+    gaps.iter().try_for_each(|gap| console.complain(format_args!("warning: {gap}")))?;
+    Ok(groups)
 }
 
-fn list(groups: &[ListedGroup]) -> Report {
-    let mut report = Report::new(&["group", "state", "type", "protocol"]);
+fn list(groups: &[ListedGroup], readers: Option<&BTreeMap<String, Reader>>) -> Report {
+    let mut report =
+        Report::new(&[&["group", "state", "type", "protocol"][..], readers.map(|_| "lag").as_slice()].concat());
     for group in groups {
         let text = |text: &str| if text.is_empty() { Value::Null } else { json!(text) };
         let (state, kind, protocol) = (&group.group_state, &group.group_type, &group.protocol_type);
-        report.push(vec![text(&group.group_id), text(state), text(kind), text(protocol)]);
+        let mut row = vec![text(&group.group_id), text(state), text(kind), text(protocol)];
+        row.extend(readers.map(|all| json!(all.get(group.group_id.as_str()).and_then(|reader| reader.lag))));
+        report.push(row);
     }
     report
 }
 
 fn offsets(rows: &[(Row, Lag, Outlook)], format: Format) -> Report {
-    let expiry = if format == Format::Table { "expires_in" } else { "expires_in_seconds" };
-    let columns = ["topic", "partition", "offset", "log_end_offset", "lag", "consumer", "host", "missed", expiry];
-    let mut report = Report::new(&columns).with_alarm(|name, value| name == "missed" && value.as_i64() > Some(0));
+    let columns =
+        ["topic", "partition", "offset", "log_end_offset", "lag", "consumer", "host", "missed", "expires_in_seconds"];
+    let mut report = Report::new(&columns)
+        .with_alarm(|name, value| name == "missed" && value.as_i64() > Some(0))
+        .with_text(|name, row| match row.last()?.as_u64().filter(|_| name == "expires_in_seconds")? {
+            0 => Some("now".to_owned()),
+            seconds => Some(HumanDuration(Duration::from_secs(seconds)).to_string()),
+        });
     for (row, lag, outlook) in rows {
         let expiry = match (outlook.expiry, format) {
-            (Expiry::InMs(0), Format::Table) => json!("now"),
-            (Expiry::InMs(ms), Format::Table) => {
-                json!(HumanDuration(Duration::from_millis(ms.unsigned_abs())).to_string())
-            }
             (Expiry::InMs(ms), _) => json!(ms / 1000),
             (Expiry::Unknown, Format::Table) => json!("unknown"),
             (Expiry::Unknown | Expiry::Never, _) => Value::Null,
@@ -245,8 +240,8 @@ mod tests {
         let rows = [(row(0, Some(5)), lag, outlook), (row(1, None), Lag::default(), Outlook::default())];
         expect![[r#"
             TOPIC  PARTITION  OFFSET  LOG END OFFSET  LAG  CONSUMER  HOST  MISSED  EXPIRES IN
-            t              0       5              12    7         -     -       0  3 hours
-            t              1       -              12    -         -     -       -  -
+            t              0       5              12    7         -     -       0     3 hours
+            t              1       -              12    -         -     -       -           -
         "#]]
         .assert_eq(&offsets(&rows, Format::Table).show(Format::Table, false));
     }

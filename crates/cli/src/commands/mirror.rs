@@ -8,7 +8,7 @@ mod verify;
 use clap::{Args, Subcommand};
 use vltava_admin::mirrors::MirrorAdmin;
 
-use super::{Common, Outcome};
+use super::{Common, Listing, Outcome};
 use crate::console::Console;
 
 #[derive(Debug, Subcommand)]
@@ -16,7 +16,7 @@ pub enum Command {
     /// Start to copy topics, their configs and their groups' offsets. The source is only read.
     Create(settings::Create),
     /// List the mirrors.
-    List(Common),
+    List(Listing),
     /// Show how far behind each topic is. Fails if there is no topic, or if anything but a pause hinders the copying.
     #[command(visible_alias = "describe")]
     Status(status::Arguments),

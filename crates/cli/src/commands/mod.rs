@@ -15,18 +15,21 @@ mod events;
 mod export;
 mod features;
 mod groups;
+mod listing;
 mod mirror;
 mod moves;
 mod partitions;
 mod perf;
 mod produce;
 pub mod profile;
+mod purge;
 mod queues;
 mod quotas;
 mod rebalance;
 mod registry;
 pub mod report;
 pub mod republish;
+mod reset;
 mod restore;
 mod schemas;
 mod stall;
@@ -39,20 +42,24 @@ mod users;
 use std::io;
 
 use clap::Subcommand;
+use vltava_admin::units::{self, Unit};
 
 use crate::console::Console;
 use crate::install_links::{self, InstallLinks};
 pub use common::Common;
+use listing::Listing;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// List, describe, create, grow and delete topics.
+    /// List, show, create, grow and delete topics.
     #[command(subcommand)]
     Topics(topics::Command),
     /// Write records.
     Produce(produce::Produce),
     /// Show records.
     Consume(consume::Consume),
+    /// Delete a topic's records, or its oldest ones, and keep the topic.
+    Purge(purge::Arguments),
     /// List, get, register, check and delete schemas.
     #[command(subcommand)]
     Schemas(schemas::Command),
@@ -134,6 +141,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> u8 {
         Command::Topics(command) => topics::run(command, console).await,
         Command::Produce(arguments) => produce::run(arguments, console).await,
         Command::Consume(arguments) => consume::run(arguments, console).await,
+        Command::Purge(arguments) => purge::run(arguments, console).await,
         Command::Schemas(command) => schemas::run(command, console).await,
         Command::Perf(command) => perf::run(command, console).await,
         Command::Groups(command) => groups::run(command, console).await,
@@ -194,5 +202,20 @@ fn pair(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.trim().is_empty() => Ok((name.trim().to_owned(), value.trim().to_owned())),
         _ => Err("write it NAME=VALUE".to_owned()),
+    }
+}
+
+/// `NAME=VALUE` of a config or a quota, whose value may have a unit.
+fn config(text: &str) -> Result<(String, String), String> {
+    let (name, value) = pair(text)?;
+    let value = units::config_value(&name, &value).map_err(|error| error.to_string())?;
+    Ok((name, value))
+}
+
+/// Parses an option that is a plain number of `unit`, or has its own unit. It must be at least `minimum`.
+pub fn quantity<T: TryFrom<i64>>(unit: Unit, minimum: i64) -> impl Fn(&str) -> Result<T, String> + Clone {
+    move |text| match unit.parse(text).map_err(|error| error.to_string())? {
+        number if number < minimum => Err(format!("the minimum is {minimum}")),
+        number => number.try_into().map_err(|_| "the value is too large".to_owned()),
     }
 }

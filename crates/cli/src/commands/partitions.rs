@@ -11,7 +11,7 @@ use vltava_client::admin::{EARLIEST, ElectionType, LATEST, Partition};
 use vltava_types::ErrorCode;
 
 use super::report::Report;
-use super::{Common, Outcome};
+use super::{Common, Listing, Outcome};
 use crate::console::Console;
 use crate::failures::{Failures, cannot, together};
 use crate::lookup::{find_topics, partitions_of};
@@ -19,7 +19,7 @@ use crate::lookup::{find_topics, partitions_of};
 #[derive(Debug, Args)]
 pub struct OffsetsArguments {
     #[command(flatten)]
-    common: Common,
+    common: Listing,
     /// The topics; all if not given.
     topics: Vec<String>,
 }
@@ -57,7 +57,7 @@ pub async fn offsets(arguments: OffsetsArguments, console: &mut Console<'_>) -> 
 #[derive(Debug, Args)]
 pub struct ProducersArguments {
     #[command(flatten)]
-    common: Common,
+    common: Listing,
     topic: String,
     /// One partition only.
     #[arg(short, long)]
@@ -102,7 +102,7 @@ pub async fn producers(arguments: ProducersArguments, console: &mut Console<'_>)
 #[derive(Debug, Args)]
 pub struct LogDirsArguments {
     #[command(flatten)]
-    common: Common,
+    common: Listing,
     /// Only this broker. May be repeated.
     #[arg(long)]
     broker: Vec<i32>,
@@ -236,7 +236,7 @@ pub enum ReassignCommand {
     /// List the moves in progress.
     List {
         #[command(flatten)]
-        common: Common,
+        common: Listing,
     },
     /// Move a partition to other brokers.
     Move {
@@ -277,7 +277,7 @@ pub async fn reassign(command: ReassignCommand, console: &mut Console<'_>) -> Ou
     })?)
 }
 
-async fn list_moves(common: &Common, console: &mut Console<'_>) -> Outcome {
+async fn list_moves(common: &Listing, console: &mut Console<'_>) -> Outcome {
     let topics = common.admin(console).await?.list_reassignments(None).await.map_err(cannot("list moves"))?;
     let mut report = Report::new(&["topic", "partition", "replicas", "adding", "removing"]);
     for topic in topics {

@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use tokio::time::timeout;
+use vltava_admin::units::Unit;
 
 use super::common::BOOTSTRAP_SERVERS;
 use super::stall::{CLOSE_LIMIT, Transfer};
@@ -24,14 +25,14 @@ pub struct PerfProduce {
     /// How many records.
     #[arg(short = 'n', long, default_value_t = 100_000)]
     records: u64,
-    /// Bytes of each value.
-    #[arg(long, default_value_t = 1_000)]
+    /// The size of each value, in bytes or as in 10kB.
+    #[arg(long, default_value_t = 1_000, value_parser = super::quantity::<u64>(Unit::Bytes, 0))]
     size: u64,
     /// Records a second; as fast as possible if not given.
     #[arg(long)]
     rate: Option<u64>,
     /// Write in transactions, and commit each after this many milliseconds.
-    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "MS", value_parser = super::quantity::<u64>(Unit::MILLISECONDS, 1))]
     transaction_ms: Option<u64>,
     /// Set one setting of the producer by Kafka's name, such as acks=1. May be repeated.
     #[arg(long = "set", value_name = "NAME=VALUE")]

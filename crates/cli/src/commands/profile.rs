@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use vltava_host::fs;
 
-use super::report::{Format, Report};
+use super::report::{Format, Report, Selection};
 use super::{Outcome, exit_code, pair};
 use crate::bootstrap::Target;
 use crate::console::Console;
@@ -43,6 +43,8 @@ pub enum Command {
         /// How to show results.
         #[arg(short, long, value_enum, default_value_t)]
         output: Format,
+        #[command(flatten)]
+        selection: Selection,
     },
     /// Show a profile's settings, without its secrets.
     Show {
@@ -124,7 +126,7 @@ async fn execute(command: Command, console: &mut Console<'_>) -> Outcome {
             console.line(format_args!("Deleted profile {name}."))?;
             if store.current()? == Some(name) { switch(&store, None, console) } else { Ok(()) }
         }
-        Command::List { output } => list(&store, output, console),
+        Command::List { output, selection } => list(&store, output, &selection, console),
         Command::Show { name, output } => {
             let name = name.or(in_use(&store)?).context("no profile is in use; name one of `vltava profile list`")?;
             let mut report = Report::new(&["name", "value"]);
@@ -157,7 +159,7 @@ fn switch(store: &Store, name: Option<&str>, console: &mut Console<'_>) -> Outco
     Ok(())
 }
 
-fn list(store: &Store, output: Format, console: &mut Console<'_>) -> Outcome {
+fn list(store: &Store, output: Format, selection: &Selection, console: &mut Console<'_>) -> Outcome {
     let (mut report, in_use) = (Report::new(&["name", "in_use", "bootstrap_servers", "file"]), in_use(store)?);
     for name in store.names()? {
         let file = store.file(&name)?;
@@ -169,7 +171,7 @@ fn list(store: &Store, output: Format, console: &mut Console<'_>) -> Outcome {
         let brokers = settings.get(BOOTSTRAP_SERVERS).map(|brokers| redact(BOOTSTRAP_SERVERS, brokers)[1]);
         report.push(vec![json!(name), json!(in_use.as_ref() == Some(&name)), json!(brokers), json!(file)]);
     }
-    Ok(console.text(report.show(output, console.colours))?)
+    Ok(console.text(selection.apply(&report)?.show(output, console.colours))?)
 }
 
 impl Changes {

@@ -8,9 +8,10 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use vltava_admin::queues;
 
-use super::groups::reset_offsets;
+use super::configs::value_text;
 use super::report::Report;
-use super::{Common, Outcome};
+use super::reset::ResetOptions;
+use super::{Common, Listing, Outcome};
 use crate::console::Console;
 use crate::failures::{Failures, cannot};
 use crate::place::{Place, place};
@@ -21,12 +22,12 @@ pub enum Command {
     /// List queues with their waiting, in-flight and dead records.
     List {
         #[command(flatten)]
-        common: Common,
+        common: Listing,
     },
     /// Show the records of a queue by partition and state.
-    Describe(Queue),
+    Describe(View),
     /// Show the members of a queue.
-    Members(Queue),
+    Members(View),
     /// Create a queue on existing topics, with its dead-letter topic.
     Create(Create),
     /// Show the settings of a queue, after changing those that are given.
@@ -59,6 +60,15 @@ pub struct Queue {
 }
 
 #[derive(Debug, Args)]
+pub struct View {
+    #[command(flatten)]
+    common: Listing,
+    /// The id of the share group.
+    #[arg(value_name = "QUEUE")]
+    name: String,
+}
+
+#[derive(Debug, Args)]
 pub struct Create {
     #[command(flatten)]
     queue: Queue,
@@ -76,15 +86,8 @@ pub struct Create {
 pub struct Reset {
     #[command(flatten)]
     queue: Queue,
-    /// The topics; all of the queue if not given.
-    #[arg(short, long = "topic", value_name = "TOPIC")]
-    topics: Vec<String>,
-    /// earliest, latest, an offset, a time (2025-01-31T09:30:00Z; UTC without a zone) or an age (15m).
-    #[arg(long, value_name = "PLACE", value_parser = place, allow_hyphen_values = true)]
-    to: Place,
-    /// Do it, instead of showing what would be done.
-    #[arg(long)]
-    execute: bool,
+    #[command(flatten)]
+    options: ResetOptions,
 }
 
 pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
@@ -97,17 +100,18 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
             Ok(console.complain(format_args!("created queue {name}"))?)
         }
         Command::Configure { queue: Queue { common, name }, settings } => {
-            let (mut admin, mut report) = (common.admin(console).await?, Report::new(&["name", "value"]));
+            let (mut admin, mut report) =
+                (common.admin(console).await?, Report::new(&["name", "value"]).with_text(value_text));
             queues::configure(&mut admin, &name, settings.into(), console).await?;
             for (name, value) in queues::settings(&mut admin, &name).await? {
                 report.push(vec![json!(name), json!(value)]);
             }
             common.show(&report, console)
         }
-        Command::Reset(Reset { queue: Queue { common, name }, topics, to, execute }) => {
+        Command::Reset(Reset { queue: Queue { common, name }, options }) => {
             let mut admin = common.admin(console).await?;
             admin.describe_share_group(&name).await.map_err(cannot(format!("describe {name}")))?;
-            common.show(&reset_offsets(&mut admin, &name, &topics, to, execute, console).await?, console)
+            common.show(&options.run(&mut admin, &name, console).await?, console)
         }
         Command::Delete { common, queues } => {
             let (mut admin, mut failures) = (common.admin(console).await?, Failures::to("delete"));

@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use anyhow::ensure;
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Value, json};
+use vltava_admin::units::config_text;
 use vltava_client::Admin;
 use vltava_client::admin::QuotaEntity;
 
 use super::report::Report;
-use super::{Common, Outcome, pair};
+use super::{Common, Listing, Outcome, config};
 use crate::console::Console;
 use crate::failures::cannot;
 
@@ -19,11 +20,11 @@ const CLIENT_ID: &str = "client-id";
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// List all quotas.
-    List(Common),
+    List(Listing),
     /// Set quotas of a user, a client id, or both together. Each broker enforces them separately.
     Set {
-        /// producer_byte_rate, consumer_byte_rate (bytes per second), request_percentage, or controller_mutation_rate
-        /// (partitions per second).
+        /// producer_byte_rate, consumer_byte_rate (bytes per second, such as 10MB), request_percentage, or
+        /// controller_mutation_rate (partitions per second).
         #[arg(required = true, value_name = "QUOTA=LIMIT", value_parser = quota_limit)]
         quotas: Vec<(String, f64)>,
         #[command(flatten)]
@@ -110,7 +111,10 @@ async fn alter(admin: &mut Admin, entity: &QuotaEntity, changes: &[(String, Opti
 }
 
 fn report() -> Report {
-    Report::new(&["user", "client_id", "quota", "limit"])
+    Report::new(&["user", "client_id", "quota", "limit"]).with_text(|column, row| {
+        let limit = row[3].as_u64().filter(|_| column == "limit")?.to_string();
+        config_text(row[2].as_str()?, &limit).map(|text| format!("{limit} ({text})"))
+    })
 }
 
 fn row(entity: &QuotaEntity, key: &str, limit: Option<f64>) -> Vec<Value> {
@@ -122,6 +126,6 @@ fn row(entity: &QuotaEntity, key: &str, limit: Option<f64>) -> Vec<Value> {
 }
 
 fn quota_limit(text: &str) -> Result<(String, f64), String> {
-    let (key, limit) = pair(text)?;
+    let (key, limit) = config(text)?;
     Ok((key, limit.parse().map_err(|_| format!("{limit:?} is not a number"))?))
 }

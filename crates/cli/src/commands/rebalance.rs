@@ -4,6 +4,7 @@ use clap::Args;
 use tokio::time::Instant;
 use vltava_admin::balancer::{Client, Goal, messages};
 use vltava_admin::moves::rebalance::Rebalance;
+use vltava_admin::units::Unit;
 
 use super::{Common, Outcome, moves};
 use crate::console::Console;
@@ -17,8 +18,9 @@ pub struct RebalanceArguments {
     /// Only show what would be moved, and where to.
     #[arg(long)]
     dry_run: bool,
-    /// The bytes per second that each broker may send to new replicas.
-    #[arg(long, default_value_t = 50 << 20, value_name = "BYTES", value_parser = clap::value_parser!(i64).range(1..))]
+    /// The bytes per second that each broker may send to new replicas, such as 100MB.
+    #[arg(long, default_value_t = 50 << 20, value_name = "BYTES")]
+    #[arg(value_parser = super::quantity::<i64>(Unit::BytesPerSecond, 1))]
     throttle: i64,
     /// How many partitions are moved at a time.
     #[arg(long, default_value_t = 20, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..))]

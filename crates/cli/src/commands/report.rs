@@ -1,5 +1,7 @@
 //! What a command found, shown as a table, as JSON or as YAML.
 
+mod selection;
+
 use std::fmt::Write as _;
 
 use anstyle::{AnsiColor, Style};
@@ -8,6 +10,9 @@ use serde_json::Value;
 use tabled::builder::Builder;
 use tabled::settings::object::{Columns, Rows};
 use tabled::settings::{Alignment, Color, Padding, Style as Borders};
+use vltava_admin::units::Unit;
+
+pub use selection::Selection;
 
 /// How results are shown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -20,24 +25,33 @@ pub enum Format {
 }
 
 /// Rows under named columns. A row has a value for each column.
+///
+/// Values are exact, and are what JSON, YAML and a [`Selection`] see. A table adds the unit that a column's name implies.
 pub struct Report {
     columns: Vec<&'static str>,
     rows: Vec<Vec<Value>>,
     /// Whether a cell of this column deserves attention.
     alarm: fn(&str, &Value) -> bool,
+    /// A table's text for this column of a row, if it is not the usual one.
+    text: fn(&str, &[Value]) -> Option<String>,
 }
 
 impl Report {
     /// Columns are named in `snake_case`; tables show them in capitals.
     #[must_use]
     pub fn new(columns: &[&'static str]) -> Self {
-        Self { columns: columns.to_vec(), rows: vec![], alarm: |_, _| false }
+        Self { columns: columns.to_vec(), rows: vec![], alarm: |_, _| false, text: |_, _| None }
     }
 
     /// Which cells a terminal shows in red.
     #[must_use]
     pub fn with_alarm(mut self, alarm: fn(&str, &Value) -> bool) -> Self {
         self.alarm = alarm;
+        self
+    }
+
+    pub(super) fn with_text(mut self, text: fn(&str, &[Value]) -> Option<String>) -> Self {
+        self.text = text;
         self
     }
 
@@ -59,11 +73,22 @@ impl Report {
         }
     }
 
+    /// The rows as an array of objects, for output that nests several reports.
+    pub(super) fn to_value(&self) -> Value {
+        self.rows.iter().map(|row| Value::from_iter(self.columns.iter().copied().zip(row.iter().cloned()))).collect()
+    }
+
+    fn text_of(&self, row: &[Value], column: usize) -> String {
+        let (name, value) = (self.columns[column], &row[column]);
+        let with_unit = || Some(unit(name)?.show(value.as_u64()?));
+        (self.text)(name, row).or_else(with_unit).unwrap_or_else(|| cell(value))
+    }
+
     fn table(&self, colours: bool) -> String {
         let mut builder = Builder::new();
-        builder.push_record(self.columns.iter().map(|name| name.to_uppercase().replace('_', " ")));
+        builder.push_record(self.columns.iter().map(|name| heading(name).to_uppercase().replace('_', " ")));
         for row in &self.rows {
-            builder.push_record(row.iter().map(cell));
+            builder.push_record((0..row.len()).map(|column| self.text_of(row, column)));
         }
         let mut table = builder.build();
         table.with(Borders::empty()).with(Padding::new(0, 2, 0, 0));
@@ -122,6 +147,23 @@ pub(super) fn yaml_value(value: &impl ToString) -> String {
         }
     }
     text
+}
+
+fn unit(column: &str) -> Option<Unit> {
+    let has_word = |word| column.split('_').any(|part| part == word);
+    match column {
+        "size" | "in/s" | "out/s" | "peak/s" => Some(Unit::Bytes),
+        "throttle" => Some(Unit::BytesPerSecond),
+        _ if has_word("bytes") => Some(Unit::Bytes),
+        _ if has_word("ms") => Some(Unit::MILLISECONDS),
+        _ if has_word("seconds") => Some(Unit::SECONDS),
+        _ => None,
+    }
+}
+
+/// Without the unit of time, which a table shows in its cells.
+fn heading(column: &str) -> String {
+    column.replace("_ms", "").replace("_seconds", "")
 }
 
 fn cell(value: &Value) -> String {

@@ -7,8 +7,8 @@ use vltava_admin::restore::{self, Extras, Request, time};
 use vltava_admin::tiering::restore::{Options, PartitionReport, State};
 
 use super::registry::Registry;
-use super::report::Report;
-use super::{Common, Outcome, pair};
+use super::report::{Report, Selection};
+use super::{Common, Outcome, config};
 use crate::console::Console;
 use crate::progress::{ConsoleMonitor, Progress};
 
@@ -38,11 +38,13 @@ pub struct Arguments {
     /// List the last 100 backup points, or those up to --at, and restore nothing.
     #[arg(long, conflicts_with_all = ["topics", "deleted", "tiered_only", "dry_run"])]
     list_points: bool,
+    #[command(flatten)]
+    selection: Selection,
     /// The number of replicas [default: as in the old cluster].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
     /// A topic config that replaces the saved one, such as retention.ms=-1. May be repeated.
-    #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = config)]
     config: Vec<(String, String)>,
     /// Continue past missing or corrupt objects, without their records.
     #[arg(long)]
@@ -70,13 +72,18 @@ pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
         dry_run,
         target,
         list_points,
+        selection,
         registry,
         common,
     } = arguments;
     let at = at.map(jiff::Timestamp::as_millisecond);
     if list_points {
-        return list(&common, from.as_deref(), at, console).await;
+        return list(&common, &selection, from.as_deref(), at, console).await;
     }
+    anyhow::ensure!(
+        selection.is_empty(),
+        "--sort and --filter need --list-points; choose what to restore with --topics"
+    );
     let options = Options {
         replication_factor,
         configs: config.into_iter().collect(),
@@ -112,7 +119,13 @@ pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
     Ok(())
 }
 
-async fn list(common: &Common, from: Option<&str>, at: Option<i64>, console: &mut Console<'_>) -> Outcome {
+async fn list(
+    common: &Common,
+    selection: &Selection,
+    from: Option<&str>,
+    at: Option<i64>,
+    console: &mut Console<'_>,
+) -> Outcome {
     let list = restore::points(common.admin(console).await?, from, at).await?;
     let mut report = Report::new(&["time", "topics", "bytes", "state"])
         .with_alarm(|column, value| column == "state" && value != "complete");
@@ -124,7 +137,7 @@ async fn list(common: &Common, from: Option<&str>, at: Option<i64>, console: &mu
             json!(it.damage.as_deref().unwrap_or("complete")),
         ]);
     }
-    common.show(&report, console)?;
+    common.show(&selection.apply(&report)?, console)?;
     if let Some(first) = list.points.first().filter(|_| list.earlier > 0).and_then(|it| time(it.cut_at)) {
         console.complain(format_args!("{} earlier point(s); to list them, add --at {first}", list.earlier))?;
     }

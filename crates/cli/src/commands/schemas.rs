@@ -12,7 +12,7 @@ use vltava_schema::wire::{Part, SchemaId};
 use vltava_schema_client::{Client, Error, Registered, Version};
 
 use super::registry::Registry;
-use super::report::{Format, Report};
+use super::report::{Format, Report, Selection};
 use super::{Common, Outcome};
 use crate::console::Console;
 use crate::failures::together;
@@ -54,6 +54,8 @@ pub struct List {
     /// Include what is soft-deleted.
     #[arg(long)]
     deleted: bool,
+    #[command(flatten)]
+    selection: Selection,
     #[command(flatten)]
     connection: Connection,
 }
@@ -146,7 +148,7 @@ impl Connection {
     }
 }
 
-async fn list(List { subject, deleted, connection }: List, console: &mut Console<'_>) -> Outcome {
+async fn list(List { subject, deleted, selection, connection }: List, console: &mut Console<'_>) -> Outcome {
     let client = &connection.open(console).await?;
     let wanted: Vec<_> = match subject {
         None => client.subjects(deleted).await?.into_iter().map(|subject| (subject, Version::Latest)).collect(),
@@ -171,7 +173,7 @@ async fn list(List { subject, deleted, connection }: List, console: &mut Console
             }
         }
     }
-    connection.common.show(&report, console)?;
+    connection.common.show(&selection.apply(&report)?, console)?;
     together(denials)
 }
 

@@ -1,6 +1,7 @@
 //! `vltava topics`.
 
 mod elections;
+mod show;
 mod sizes;
 
 use anyhow::{Context as _, ensure};
@@ -14,7 +15,7 @@ use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
 use vltava_types::ErrorCode;
 
 use super::report::{Format, Report};
-use super::{Common, Outcome, moves, pair, registry};
+use super::{Common, Listing, Outcome, config, moves, registry};
 use crate::console::Console;
 use crate::failures::{Failures, cannot};
 use crate::lookup::{find_topics, topic_name};
@@ -22,10 +23,10 @@ use sizes::Sizes;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// List topics.
+    /// List topics with their sizes.
     List {
         #[command(flatten)]
-        common: Common,
+        common: Listing,
         /// Internal topics too.
         #[arg(long)]
         internal: bool,
@@ -36,12 +37,14 @@ pub enum Command {
     /// Show the partitions of topics, or of all, and why any of them has no leader.
     Describe {
         #[command(flatten)]
-        common: Common,
+        common: Listing,
         topics: Vec<String>,
         /// Show the bytes on the leaders' disks and in tiered storage.
         #[arg(long)]
         sizes: bool,
     },
+    /// Show a topic's configs, offsets, size and readers.
+    Show(show::Arguments),
     /// Create topics.
     Create(Create),
     /// Raise the number of partitions of a topic.
@@ -89,8 +92,8 @@ pub struct Create {
     /// The number of replicas; the cluster's default if not given.
     #[arg(short, long, value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
-    /// A config of the topic. May be repeated.
-    #[arg(short, long = "config", value_name = "NAME=VALUE", value_parser = pair)]
+    /// A config of the topic, such as retention.ms=7d. May be repeated.
+    #[arg(short, long = "config", value_name = "NAME=VALUE", value_parser = config)]
     configs: Vec<(String, String)>,
     /// Succeed if the topic already exists.
     #[arg(long)]
@@ -103,7 +106,13 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
             let mut admin = common.admin(console).await?;
             let topics = admin.topics(None).await.map_err(cannot("list topics"))?;
             let shown: Vec<_> = topics.into_iter().filter(|topic| internal || !topic.is_internal).collect();
-            let sizes = if sizes { Some(Sizes::look_up(&admin, &shown, console).await?) } else { None };
+            let sizes = match common.time_for("size", &admin) {
+                _ if sizes => Some(Sizes::look_up(&admin, &shown, console).await?),
+                Some(limit) => {
+                    Some(Sizes::on_leaders(&admin, &shown, limit, common.selection.names("size"), console).await?)
+                }
+                None => None,
+            };
             common.show(&list(&shown, sizes.as_ref()), console)
         }
         Command::Describe { common, topics, sizes } => {
@@ -120,6 +129,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
             let field = (common.output != Format::Table).then_some(&elections);
             common.show_partial(&describe(&found, sizes.as_ref(), field), failures, console)
         }
+        Command::Show(arguments) => Box::pin(show::run(arguments, console)).await,
         Command::Create(arguments) => create(arguments, console).await,
         Command::Grow { common, topic, partitions } => {
             let grown = topics::grow(&mut common.admin(console).await?, &topic, partitions).await;
@@ -181,7 +191,7 @@ async fn create(arguments: Create, console: &mut Console<'_>) -> Outcome {
 fn list(topics: &[MetadataResponseTopic], sizes: Option<&Sizes>) -> Report {
     let is_bad = |name: &str, value: &Value| name == "under_replicated" && *value != json!(0);
     let mut columns = vec!["topic", "partitions", "replication_factor", "under_replicated"];
-    columns.extend(sizes.iter().flat_map(|_| Sizes::COLUMNS));
+    columns.extend(sizes.iter().flat_map(|sizes| sizes.columns()));
     let mut report = Report::new(&columns).with_alarm(is_bad);
     for topic in topics {
         let replicas = topic.partitions.iter().map(|partition| partition.replica_nodes.len()).max();
@@ -207,7 +217,7 @@ fn describe(topics: &[MetadataResponseTopic], sizes: Option<&Sizes>, elections: 
         _ => false,
     };
     let mut columns = vec!["topic", "partition", "leader", "leader_epoch", "replicas", "isr", "out_of_sync"];
-    columns.extend(sizes.iter().flat_map(|_| Sizes::COLUMNS));
+    columns.extend(sizes.iter().flat_map(|sizes| sizes.columns()));
     columns.extend(elections.map(|_| "election"));
     let mut report = Report::new(&columns).with_alarm(is_bad);
     for topic in topics {

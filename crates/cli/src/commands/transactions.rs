@@ -10,7 +10,7 @@ use vltava_host::clock;
 use vltava_protocol::messages::describe_transactions_response::TransactionState;
 use vltava_types::ErrorCode;
 
-use super::report::Report;
+use super::report::{Report, Selection};
 use super::{Common, Outcome};
 use crate::console::Console;
 use crate::failures::cannot;
@@ -26,6 +26,8 @@ pub enum Command {
         /// Only ids with an open transaction.
         #[arg(long)]
         open: bool,
+        #[command(flatten)]
+        selection: Selection,
         #[command(flatten)]
         common: Common,
     },
@@ -49,7 +51,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
     let (Command::List { common, .. } | Command::Describe { common, .. } | Command::Abort { common, .. }) = &command;
     let admin = &mut common.admin(console).await?;
     let report = match &command {
-        Command::List { open, .. } => list(admin, *open).await?,
+        Command::List { open, selection, .. } => selection.apply(&list(admin, *open).await?)?,
         Command::Describe { transactional_id, .. } => describe(admin, transactional_id).await?,
         Command::Abort { transactional_id, .. } => abort(admin, transactional_id, console).await?,
     };

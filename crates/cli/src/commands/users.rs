@@ -9,7 +9,7 @@ use vltava_security::sasl::{ScramMechanism, scram};
 use vltava_types::ErrorCode;
 
 use super::report::Report;
-use super::{Common, Outcome};
+use super::{Common, Listing, Outcome};
 use crate::console::Console;
 use crate::failures::{Failures, cannot};
 use crate::password;
@@ -17,7 +17,7 @@ use crate::password;
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// List users with their mechanisms.
-    List(Common),
+    List(Listing),
     /// Create a user, or change its password. Prompts on a terminal, and otherwise reads standard input.
     #[command(visible_alias = "create")]
     Set(Set),
@@ -55,7 +55,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
     }
 }
 
-async fn list(common: &Common, console: &mut Console<'_>) -> Outcome {
+async fn list(common: &Listing, console: &mut Console<'_>) -> Outcome {
     let users = common.admin(console).await?.describe_scram_credentials(&[]).await.map_err(cannot("list users"))?;
     let mut report = Report::new(&["user", "mechanism", "iterations"]);
     for (user, credentials) in users {

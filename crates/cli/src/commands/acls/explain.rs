@@ -13,7 +13,7 @@ use vltava_types::ErrorCode;
 use super::Resources;
 use crate::acl_names;
 use crate::commands::report::Report;
-use crate::commands::{Common, Outcome};
+use crate::commands::{Listing, Outcome};
 use crate::console::Console;
 use crate::failures::cannot;
 
@@ -34,7 +34,7 @@ pub struct Arguments {
     #[arg(long, value_name = "ID")]
     broker: Option<i32>,
     #[command(flatten)]
-    common: Common,
+    common: Listing,
 }
 
 pub async fn run(arguments: &Arguments, console: &mut Console<'_>) -> Outcome {

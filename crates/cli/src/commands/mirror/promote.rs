@@ -9,6 +9,7 @@ use serde_json::json;
 use vltava_admin::inventory::Kind;
 use vltava_admin::mirrors::promotion::{DEFAULT_MAX_STALL_SECONDS, Options, prepare};
 use vltava_admin::mirrors::status::{MirrorStatus, PartitionStatus};
+use vltava_admin::units::Unit;
 
 use super::Named;
 use crate::commands::Outcome;
@@ -32,9 +33,11 @@ pub struct Arguments {
     leave_behind: Vec<Kind>,
     /// How long the source must have received no write.
     #[arg(long, default_value_t = 5, value_name = "SECONDS")]
+    #[arg(value_parser = crate::commands::quantity::<u32>(Unit::SECONDS, 0))]
     quiet_period: u32,
     /// How long to wait without progress, for example for an open transaction.
     #[arg(long, default_value_t = DEFAULT_MAX_STALL_SECONDS, value_name = "SECONDS")]
+    #[arg(value_parser = crate::commands::quantity::<u32>(Unit::SECONDS, 0))]
     wait: u32,
     #[command(flatten)]
     mirror: Named,

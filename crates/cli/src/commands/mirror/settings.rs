@@ -8,6 +8,7 @@ use serde_json::json;
 use vltava_admin::inventory::Kind;
 use vltava_admin::mirrors::messages::{Finding, Settings};
 use vltava_admin::mirrors::setup;
+use vltava_admin::units::Unit;
 use vltava_types::HostPort;
 
 use super::Named;
@@ -63,7 +64,7 @@ struct Options {
     #[arg(long, value_name = "KIND,...", value_delimiter = ',', num_args = 0..=1)]
     leave_behind: Option<Vec<Kind>>,
     /// The bytes per second that each broker may read from the source, such as 10MB; 0 for no limit [default: 0].
-    #[arg(long, value_name = "BYTES", value_parser = parse_bytes)]
+    #[arg(long, value_name = "BYTES", value_parser = crate::commands::quantity::<i64>(Unit::BytesPerSecond, 0))]
     throttle: Option<i64>,
 }
 
@@ -112,22 +113,6 @@ impl Options {
             leaves_behind: self.leave_behind.map(|kinds| kinds.into_iter().collect()),
         })
     }
-}
-
-fn parse_bytes(text: &str) -> Result<i64, &'static str> {
-    const UNITS: [(&str, i64); 7] = [
-        ("", 1),
-        ("kB", 1000),
-        ("MB", 1_000_000),
-        ("GB", 1_000_000_000),
-        ("KiB", 1 << 10),
-        ("MiB", 1 << 20),
-        ("GiB", 1 << 30),
-    ];
-    let (digits, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
-    let unit = UNITS.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit.trim()));
-    unit.and_then(|(_, factor)| factor.checked_mul(digits.parse().ok()?))
-        .ok_or("expected a size such as 500000, 10MB or 1GiB")
 }
 
 /// Keeps only what a connection uses, because the file may hold an application's other secrets. Makes paths absolute,

@@ -8,8 +8,8 @@ use vltava_admin::mirrors::setup::caught_up;
 use vltava_admin::mirrors::status::{MirrorStatus, PartitionStatus, State, Summary};
 
 use super::Named;
-use crate::commands::report::Report;
-use crate::commands::{Common, Outcome};
+use crate::commands::report::{Report, Selection};
+use crate::commands::{Listing, Outcome};
 use crate::console::Console;
 use crate::progress::Progress;
 
@@ -24,10 +24,12 @@ pub struct Arguments {
     #[arg(long)]
     wait: bool,
     #[command(flatten)]
+    selection: Selection,
+    #[command(flatten)]
     mirror: Named,
 }
 
-pub async fn list(common: &Common, console: &mut Console<'_>) -> Outcome {
+pub async fn list(common: &Listing, console: &mut Console<'_>) -> Outcome {
     let mut report = lag_report(&[
         "mirror",
         "source",
@@ -59,7 +61,7 @@ pub async fn list(common: &Common, console: &mut Console<'_>) -> Outcome {
     common.show(&report, console)
 }
 
-pub async fn run(Arguments { partitions, wait, mirror }: Arguments, console: &mut Console<'_>) -> Outcome {
+pub async fn run(Arguments { partitions, wait, selection, mirror }: Arguments, console: &mut Console<'_>) -> Outcome {
     let mut admin = mirror.admin(console).await?;
     let status = if wait {
         let mut progress = Progress::new("records copied", 0);
@@ -67,7 +69,8 @@ pub async fn run(Arguments { partitions, wait, mirror }: Arguments, console: &mu
     } else {
         admin.status().await?
     };
-    mirror.common.show(&if partitions { by_partition(&status) } else { by_topic(&status) }, console)?;
+    let report = if partitions { by_partition(&status) } else { by_topic(&status) };
+    mirror.common.show(&selection.apply(&report)?, console)?;
     status.warnings.iter().try_for_each(|warning| console.complain(format_args!("warning: {warning}")))?;
     let problems = status.obstacles();
     ensure!(problems.is_empty(), "{}", problems.join("\n"));

@@ -8,7 +8,7 @@ use vltava_admin::mirrors::verification::{Compared, compare};
 
 use super::Named;
 use crate::commands::Outcome;
-use crate::commands::report::Report;
+use crate::commands::report::{Report, Selection};
 use crate::console::Console;
 use crate::progress::Progress;
 
@@ -18,10 +18,12 @@ pub struct Arguments {
     #[arg(long, value_name = "PATTERN", default_value = TopicPattern::ALL)]
     topics: String,
     #[command(flatten)]
+    selection: Selection,
+    #[command(flatten)]
     mirror: Named,
 }
 
-pub async fn run(Arguments { topics, mirror }: Arguments, console: &mut Console<'_>) -> Outcome {
+pub async fn run(Arguments { topics, selection, mirror }: Arguments, console: &mut Console<'_>) -> Outcome {
     let (mut admin, mut progress) = (mirror.admin(console).await?, Progress::new("partitions compared", 0));
     let show = |left: usize| _ = progress.show_left(left as u64, console);
     let comparison = compare(&mut admin, &topics, mirror.common.limit(), show).await?;
@@ -40,7 +42,7 @@ pub async fn run(Arguments { topics, mirror }: Arguments, console: &mut Console<
             [&[json!(topic), json!(partition)][..], &figures, &[json!(problem.as_deref().unwrap_or("equal"))]].concat(),
         );
     }
-    mirror.common.show(&report, console)?;
+    mirror.common.show(&selection.apply(&report)?, console)?;
     comparison.omissions.iter().try_for_each(|omission| console.complain(omission))?;
     if let Some(failure) = comparison.failure {
         bail!(failure);

@@ -1,10 +1,10 @@
 //! The options for a queue's settings.
 
 use clap::Args;
-use jiff::{Span, SpanRelativeTo};
 use vltava_admin::queues::Settings;
+use vltava_admin::units::parse_duration;
 
-use crate::commands::pair;
+use crate::commands::config;
 
 #[derive(Debug, Args)]
 pub struct QueueSettings {
@@ -27,7 +27,7 @@ pub struct QueueSettings {
     #[arg(long, conflicts_with = "dead_letter_topic")]
     no_dead_letters: bool,
     /// Set a group config by Kafka's name. May be repeated.
-    #[arg(short, long = "config", value_name = "NAME=VALUE", value_parser = pair)]
+    #[arg(short, long = "config", value_name = "NAME=VALUE", value_parser = config)]
     configs: Vec<(String, String)>,
 }
 
@@ -46,8 +46,6 @@ impl From<QueueSettings> for Settings {
 }
 
 fn millis(text: &str) -> Result<i32, &'static str> {
-    let span = if text == "0" { Ok(Span::new()) } else { text.parse::<Span>() };
-    let duration = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours())).ok();
-    let millis = duration.filter(|duration| !duration.is_negative()).and_then(|it| it.as_millis().try_into().ok());
+    let millis = parse_duration(text).ok().and_then(|ms| ms.try_into().ok());
     millis.ok_or("expected a duration with its unit, such as 500ms, 30s or 5m, of at most 24 days")
 }

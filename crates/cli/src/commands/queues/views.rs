@@ -1,33 +1,39 @@
 //! `vltava queues list`, `describe` and `members`. An unknown count is null.
 
 use serde_json::{Value, json};
-use vltava_admin::groups::Group;
+use vltava_admin::groups::{Group, overview};
 use vltava_admin::lag::Lag;
 use vltava_admin::probe::Probe;
 use vltava_admin::{moves, queues};
 use vltava_client::admin::{ShareDetails, ShareOffsets};
 use vltava_host::clock;
 
-use super::Queue;
+use super::View;
 use crate::commands::groups::explain;
 use crate::commands::report::Report;
-use crate::commands::{Common, Outcome};
+use crate::commands::{Listing, Outcome};
 use crate::console::Console;
 use crate::failures::{Failures, cannot};
 
 const COUNTS: [&str; 8] =
     ["waiting", "in_flight", "delayed", "dead_pending", "dead", "discarded", "deleted", "oldest_seconds"];
 
-pub async fn list(common: &Common, console: &mut Console<'_>) -> Outcome {
+pub async fn list(common: &Listing, console: &mut Console<'_>) -> Outcome {
     let mut admin = common.admin(console).await?;
     let groups = Probe::new(&mut admin, "list queues").await?.watch(admin.list_share_groups()).await?;
     let (mut report, mut failures) = (with_counts(&["queue", "topics", "members", "lag"]), Failures::to("describe"));
+    let mut known = Box::pin(overview::queues(&mut admin)).await.unwrap_or_default();
     for name in groups.iter().map(|group| group.group_id.as_str()) {
-        let members =
-            failures.check(name, admin.describe_share_group(name).await).map(|(_, group)| group.members.len());
-        let offsets = match members {
-            Some(_) => failures.check(name, admin.share_offsets(name).await).unwrap_or_default(),
-            None => ShareOffsets::default(),
+        let (members, offsets) = match known.remove(name) {
+            Some((members, offsets)) => (Some(members), offsets),
+            // A request of its own is retried, and names the cause of a failure.
+            None => match failures.check(name, admin.describe_share_group(name).await) {
+                Some((_, group)) => (
+                    Some(group.members.len()),
+                    failures.check(name, admin.share_offsets(name).await).unwrap_or_default(),
+                ),
+                None => (None, ShareOffsets::default()),
+            },
         };
         let lag = Lag::of_queue(&offsets, clock::now().value()).records;
         report.push(row([json!(name), json!(offsets.topics()), json!(members), json!(lag)], offsets.total().as_ref()));
@@ -36,7 +42,7 @@ pub async fn list(common: &Common, console: &mut Console<'_>) -> Outcome {
     common.show_partial(&report, failures, console)
 }
 
-pub async fn describe(queue: &Queue, console: &mut Console<'_>) -> Outcome {
+pub async fn describe(queue: &View, console: &mut Console<'_>) -> Outcome {
     let mut admin = queue.common.admin(console).await?;
     let offsets = queues::offsets(&mut admin, &queue.name).await?;
     let (mut report, mut failures) =
@@ -55,7 +61,7 @@ pub async fn describe(queue: &Queue, console: &mut Console<'_>) -> Outcome {
     explain(&mut admin, &queue.name, &queue.common, console).await
 }
 
-pub async fn members(Queue { common, name }: &Queue, console: &mut Console<'_>) -> Outcome {
+pub async fn members(View { common, name }: &View, console: &mut Console<'_>) -> Outcome {
     let described = common.admin(console).await?.describe_share_group(name).await.map(Group::of_share_group);
     let mut report = Report::new(&["member", "client", "host", "partitions"]);
     for member in described.map_err(cannot(format!("describe {name}")))?.members {

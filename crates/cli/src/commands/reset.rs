@@ -1,0 +1,52 @@
+//! `vltava groups reset` and `vltava queues reset`.
+
+use clap::{ArgGroup, Args};
+use serde_json::json;
+use vltava_admin::reset::{self, Target};
+use vltava_client::Admin;
+use vltava_host::clock;
+
+use super::report::Report;
+use crate::console::Console;
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("target").required(true)))]
+pub struct ResetOptions {
+    /// A topic, or some of its partitions as in orders:1,2. May be repeated [default: wherever there are offsets].
+    #[arg(short, long = "topic", value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// Only these partitions of the one topic.
+    #[arg(short, long = "partition", alias = "partitions", value_name = "N", value_delimiter = ',')]
+    partitions: Vec<i32>,
+    /// earliest, latest, an offset, a time (2025-01-31T09:30:00Z; UTC without a zone), an age (15m), or +N to skip N
+    /// offsets.
+    #[arg(long, group = "target", value_name = "PLACE", value_parser = target, allow_hyphen_values = true)]
+    to: Option<Target>,
+    /// Move by this many offsets, backwards if negative.
+    #[arg(long, group = "target", value_name = "N", allow_negative_numbers = true)]
+    shift_by: Option<i64>,
+    /// Do it, instead of showing what would be done.
+    #[arg(long)]
+    execute: bool,
+}
+
+impl ResetOptions {
+    pub async fn run(&self, admin: &mut Admin, group: &str, console: &mut Console<'_>) -> anyhow::Result<Report> {
+        let target = self.to.or(self.shift_by.map(Target::Shift)).expect("the group of options is required");
+        let kind = reset::kind_of(admin, group).await?;
+        let plan = reset::plan_chosen(admin, group, kind, &self.topics, &self.partitions, target, console).await?;
+        match self.execute {
+            true => reset::apply(admin, group, kind, &reset::new_offsets(&plan)).await?,
+            false => console.complain("nothing is changed without --execute")?,
+        }
+        let mut report = Report::new(&["topic", "partition", "old_offset", "new_offset"]);
+        for ((topic, partition), change) in plan {
+            report.push(vec![json!(topic), json!(partition), json!(change.old), json!(change.new)]);
+        }
+        Ok(report)
+    }
+}
+
+fn target(text: &str) -> Result<Target, String> {
+    Target::parse(text, clock::now().value()).map_err(|error| error.to_string())
+}
