@@ -1,4 +1,9 @@
-//! `vltava import-kafka`: previews, reverts or finalizes the import of one node. The import itself is part of `serve`.
+//! `vltava import-kafka`: checks, previews, reverts or finalizes the import of one node.
+//!
+//! The import itself is part of `serve`.
+
+mod changes;
+mod check;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -22,6 +27,10 @@ pub struct ImportArguments {
     /// Set one property, over file and environment. May be repeated.
     #[arg(long = "override", value_name = "NAME=VALUE")]
     overrides: Vec<String>,
+    /// In the container that will replace a running Kafka node: find what would stop the import or lose data, and which
+    /// settings change. Reads Kafka's properties file from standard input, and changes nothing.
+    #[arg(long, group = "action")]
+    check: bool,
     /// Show what this node would carry over or refuse, and change nothing.
     #[arg(long, group = "action")]
     dry_run: bool,
@@ -34,9 +43,15 @@ pub struct ImportArguments {
 }
 
 pub fn run(arguments: &ImportArguments, console: &mut Console<'_>) -> anyhow::Result<()> {
-    let config = settings::read_from(arguments.file.as_deref(), &arguments.overrides)?.config;
+    let read = settings::read_from(arguments.file.as_deref(), &arguments.overrides);
+    if arguments.check {
+        print_refusals(&check::refusals(read, console)?, console)?;
+        return Ok(console.line("Nothing was changed. This node is ready for the switch.")?);
+    }
+    let config = read?.config;
     if arguments.dry_run {
-        return dry_run(config, console);
+        print_refusals(&preview(config, true, console)?, console)?;
+        return Ok(console.line("Nothing was changed. To import, start every node with vltava.import.kafka=true.")?);
     }
     if arguments.revert {
         let kept = import::revert(&config)?;
@@ -66,7 +81,8 @@ const REVERTED: &str = "This node's directories are Kafka's again, as of the swi
                         records, offsets, topics or other changes.\nRevert every node before you start Kafka, and restart \
                         the clients.";
 
-fn dry_run(config: BrokerConfig, console: &mut Console<'_>) -> anyhow::Result<()> {
+/// Prints what the node would carry over, and returns the refusals.
+fn preview(config: BrokerConfig, must_be_stopped: bool, console: &mut Console<'_>) -> anyhow::Result<BTreeSet<String>> {
     let directories = import::directories(&config)?;
     let is_pending = |stage| matches!(stage, None | Some(Stage::Moving | Stage::Linking));
     ensure!(
@@ -80,7 +96,7 @@ fn dry_run(config: BrokerConfig, console: &mut Console<'_>) -> anyhow::Result<()
     for (directory, contents) in examination.directories.iter().zip(&examination.contents) {
         let bytes: u64 = contents.logs.iter().flat_map(|log| log.segments.values()).map(|(_, bytes)| bytes).sum();
         let (path, logs) = (directory.path().display(), contents.logs.len());
-        let state = if contents.is_clean || logs == 0 { "" } else { ", not stopped cleanly" };
+        let state = if contents.is_clean || logs == 0 || !must_be_stopped { "" } else { ", not stopped cleanly" };
         console.line(format_args!("  {path}: {logs} partitions, {} MiB{state}", bytes.div_ceil(1 << 20)))?;
     }
     console.line(format_args!(
@@ -95,13 +111,19 @@ fn dry_run(config: BrokerConfig, console: &mut Console<'_>) -> anyhow::Result<()
     let adjustments = both.iter().flat_map(|it| &it.adjustments).map(|adjustment| format!("Note: {adjustment}."));
     BTreeSet::from_iter(adjustments).into_iter().try_for_each(|line| console.line(line))?;
     let mut refusals = BTreeSet::from_iter(both.iter().flat_map(|it| &it.refusals).map(ToString::to_string));
-    let errors = [examination.check_stopped().err(), import::check_settings(&examination.config).err()];
+    let running = must_be_stopped.then(|| examination.check_stopped().err()).flatten();
+    let errors = [running, import::check_settings(&examination.config).err()];
     refusals.extend(errors.into_iter().flatten().map(|error| format!("{error:#}")));
+    Ok(refusals)
+}
+
+/// Fails if there are any.
+fn print_refusals(refusals: &BTreeSet<String>, console: &mut Console<'_>) -> anyhow::Result<()> {
     refusals.iter().try_for_each(|refusal| console.line(format_args!("Refused: {refusal}.")))?;
     if !refusals.is_empty() {
         bail!("this node cannot be imported yet; nothing was changed");
     }
-    Ok(console.line("Nothing was changed. To import, start every node with vltava.import.kafka=true.")?)
+    Ok(())
 }
 
 /// The kinds of state in the image. Those that one internal topic holds have no count.
