@@ -64,6 +64,7 @@ class KafkaNode(Broker):
         super().__init__(like.node_id, like.directory, settings, like.port, like.home)
         self.jvm_options = jvm_options
         self.jars = jars
+        self.cluster_id = CLUSTER_ID
         self.format_options: Sequence[str] = ()
 
     def start(self) -> None:
@@ -73,8 +74,8 @@ class KafkaNode(Broker):
         file = self.directory / "server.properties"
         file.write_text("".join(f"{name}={value}\n" for name, value in self.settings.items()))
         is_formatted = Path(self.settings["log.dirs"].split(",")[0], "meta.properties").exists()
-        if not is_formatted and "zookeeper.connect" not in self.settings:
-            command = java_command("kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", str(file),
+        if not is_formatted and "process.roles" in self.settings:
+            command = java_command("kafka.tools.StorageTool", "format", "-t", self.cluster_id, "-c", str(file),
                                    *self.format_options, jars=self.jars)
             formatted = subprocess.run(command, capture_output=True, text=True, check=False)
             assert formatted.returncode == 0, formatted.stdout + formatted.stderr

@@ -1,4 +1,4 @@
-//! Converts Kafka's dynamic configs. Kafka 3.9 accepts some that Kafka 4 and Vltava do not.
+//! Converts Kafka's dynamic configs. Kafka 3 accepts some that Kafka 4 and Vltava do not.
 
 use std::collections::BTreeMap;
 
@@ -15,6 +15,7 @@ const CLIENT_METRICS_RESOURCE: i8 = 16;
 const GROUP_RESOURCE: i8 = 32;
 
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+const SEGMENT_BYTES: &str = "segment.bytes";
 const MIN_SEGMENT_BYTES: i64 = 1 << 20;
 
 /// Kafka 4 has removed these. They concerned old message formats.
@@ -97,21 +98,23 @@ fn modernize(configs: &mut ConfigImage, owner: &str, adjustments: &mut Vec<Adjus
     let mut note = |name: &str, outcome| {
         adjustments.push(Adjustment::Config { owner: owner.to_owned(), name: name.to_owned(), outcome })
     };
-    for name in OBSOLETE.into_iter().filter(|name| configs.remove(*name).is_some()) {
-        note(name, "is removed, as in Kafka 4");
-    }
-    if let Some(limit) = configs.remove(TIMESTAMP_DIFFERENCE) {
-        TIMESTAMP_LIMITS
-            .into_iter()
-            .for_each(|name| _ = configs.entry(name.to_owned()).or_insert_with(|| limit.clone()));
-        note(TIMESTAMP_DIFFERENCE, "becomes the two limits that replace it in Kafka 4");
-    }
-    for name in ["segment.bytes", "log.segment.bytes"] {
-        if let Some(value) = configs.get_mut(name)
+    // A broker's configs have the prefix.
+    for prefix in ["", "log."] {
+        let full = |name: &str| format!("{prefix}{name}");
+        for name in OBSOLETE.map(full).iter().filter(|name| configs.remove(*name).is_some()) {
+            note(name, "is removed, as in Kafka 4");
+        }
+        if let Some(limit) = configs.remove(&full(TIMESTAMP_DIFFERENCE)) {
+            for name in TIMESTAMP_LIMITS {
+                configs.entry(full(name)).or_insert_with(|| limit.clone());
+            }
+            note(&full(TIMESTAMP_DIFFERENCE), "becomes the two limits that replace it in Kafka 4");
+        }
+        if let Some(value) = configs.get_mut(&full(SEGMENT_BYTES))
             && value.trim().parse().is_ok_and(|bytes: i64| bytes < MIN_SEGMENT_BYTES)
         {
             *value = MIN_SEGMENT_BYTES.to_string();
-            note(name, "is raised to 1 MiB, the minimum of Kafka 4");
+            note(&full(SEGMENT_BYTES), "is raised to 1 MiB, the minimum of Kafka 4");
         }
     }
 }

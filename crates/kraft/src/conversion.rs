@@ -19,8 +19,8 @@ const REMOTE_METADATA_TOPIC: &str = "__remote_log_metadata";
 
 const METADATA_VERSION: &str = "metadata.version";
 
-/// From 3.9-IV0 to 4.4-IV2.
-const METADATA_LEVELS: RangeInclusive<i16> = 21..=33;
+/// 4.4-IV2. Each record states its own version, so no lower level needs a special case.
+const MAX_METADATA_LEVEL: i16 = 33;
 
 /// The highest level of each other feature in Kafka 4.4.
 const FEATURE_LEVELS: [(&str, i16); 6] = [
@@ -127,14 +127,15 @@ impl KafkaMetadata {
     }
 
     fn check_release(&self) -> Result<(), Refusal> {
-        let level = *self.features.get(METADATA_VERSION).ok_or(Refusal::NeverStarted)?;
+        // A cluster that was formed before Kafka 3.3 has no feature record until its first upgrade.
+        let is_formed = self.features.contains_key(METADATA_VERSION) || !self.brokers.is_empty();
         let is_known = |(name, level): (&String, &i16)| match name.as_str() {
-            METADATA_VERSION => level <= METADATA_LEVELS.end(),
+            METADATA_VERSION => *level <= MAX_METADATA_LEVEL,
             _ => FEATURE_LEVELS.iter().any(|(known, max_level)| known == name && level <= max_level),
         };
         let epochs = self.brokers.values().map(|broker| broker.broker_epoch.0);
-        if level < *METADATA_LEVELS.start() {
-            Err(Refusal::OlderRelease)
+        if !is_formed {
+            Err(Refusal::NeverStarted)
         } else if let Some((name, level)) = self.features.iter().find(|feature| !is_known(*feature)) {
             Err(Refusal::UnknownFeature { name: name.clone(), level: *level })
         } else if self.is_migrating {

@@ -1,4 +1,7 @@
 //! Decodes the records of Kafka's metadata log. All are flexible, and unknown tagged fields are skipped as in Kafka.
+//!
+//! Kafka 3.3 to 4.4 agree on the layout of every version that they write. Older releases define other layouts for SCRAM
+//! credentials and delegation tokens, but never write them.
 
 use std::collections::BTreeMap;
 
@@ -76,7 +79,7 @@ pub(crate) fn decode(value: &[u8]) -> Result<Record, Refusal> {
     let (frame, kind, version) = (reader.varint()?, reader.varint()?, reader.varint()?);
     let unknown = || Refusal::UnknownRecord { what: "a metadata record", kind: kind as i64, version: version as i64 };
     if frame != FRAME_VERSION {
-        return Err(unknown());
+        return Err(if frame == 0 { Refusal::OlderRelease } else { unknown() });
     }
     Ok(match (kind, version) {
         (0, 0..=4) => Record::RegisterBroker(Box::new(registration(reader, version)?)),

@@ -46,22 +46,23 @@ pub enum Refusal {
     )]
     Damaged(#[from] Damage),
     #[error(
-        "{what} has type {kind} in version {version}, which Kafka 3.9 to 4.4 do not write. Use a release of Vltava that \
+        "{what} has type {kind} in version {version}, which Kafka 3.3 to 4.4 do not write. Use a release of Vltava that \
          knows this Kafka, or `vltava mirror`"
     )]
     UnknownRecord { what: &'static str, kind: i64, version: i64 },
     #[error("Kafka has never formed this cluster, so there is nothing to import. Use empty directories")]
     NeverStarted,
-    #[error(
-        "the cluster's metadata.version is older than 3.9. Upgrade Kafka to 3.9 or later, and run `kafka-features.sh \
-         upgrade --metadata 3.9`"
-    )]
+    #[error("the metadata log is of Kafka 2.8, which no later release can read. Use `vltava mirror`")]
     OlderRelease,
     #[error(
         "the cluster has {name} at level {level}, which Kafka 4.4 does not know. Use a later Vltava, or `vltava mirror`"
     )]
     UnknownFeature { name: String, level: i16 },
-    #[error("the cluster is migrating from ZooKeeper. Complete that migration with Kafka")]
+    #[error(
+        "the cluster is still migrating from ZooKeeper. Start Kafka, and finalize that migration: run all brokers in \
+         KRaft mode, and then restart the controllers without zookeeper.metadata.migration.enable. Or use `vltava \
+         mirror` (docs/start/migration.md)"
+    )]
     ZooKeeperMigration,
     #[error("{0} is being reassigned. Start Kafka, and wait for the reassignment or cancel it")]
     Reassignment(String),

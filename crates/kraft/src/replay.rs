@@ -43,7 +43,7 @@ impl Replay {
     pub fn from_snapshot(end: LogEnd, snapshot: &Bytes) -> Result<Self, Refusal> {
         let (mut replay, mut control_types) = (Self::default(), vec![]);
         for view in batch::batches(snapshot) {
-            control_types.extend(replay.apply_batch(snapshot, &view.map_err(batch::RecordError::from)?)?);
+            control_types.extend(replay.apply_batch(snapshot, &view.map_err(batch::RecordError::from)?, 0)?);
         }
         if !matches!(control_types[..], [SNAPSHOT_HEADER, .., SNAPSHOT_FOOTER]) {
             return Err(Damage::IncompleteSnapshot.into());
@@ -75,10 +75,11 @@ impl Replay {
             let offset = end_offset.ok_or(Damage::Discontinued(next_offset))?;
             if end.offset < offset {
                 let begins_epoch = end.epoch < epoch && view.header.is_control();
-                if next_offset != end.offset || !(begins_epoch || epoch == end.epoch) {
+                if !(begins_epoch || epoch == end.epoch) {
                     return Err(Damage::Discontinued(end.offset).into());
                 }
-                self.apply_batch(segment, &view)?;
+                // Older releases may end a snapshot inside a batch.
+                self.apply_batch(segment, &view, end.offset)?;
                 self.metadata.end = LogEnd { epoch, offset };
             }
             (next_offset, position) = (offset, view.position + view.bytes.len());
@@ -91,12 +92,15 @@ impl Replay {
         self.metadata
     }
 
-    /// Returns the types of the batch's control records.
-    fn apply_batch(&mut self, file: &Bytes, view: &BatchView<'_>) -> Result<Vec<i16>, Refusal> {
+    /// Skips the records below the offset `start`. Returns the types of the control records.
+    fn apply_batch(&mut self, file: &Bytes, view: &BatchView<'_>, start: i64) -> Result<Vec<i16>, Refusal> {
         view.verify_crc().map_err(batch::RecordError::from)?;
         let mut control_types = vec![];
         for record in batch::records(&file.slice_ref(view.bytes), MAX_BATCH_BYTES)? {
             let record = record?;
+            if record.offset.value() < start {
+                continue;
+            }
             let value = record.value.unwrap_or_default();
             if !view.header.is_control() {
                 self.apply(records::decode(&value)?)?;

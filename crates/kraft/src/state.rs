@@ -72,6 +72,14 @@ impl KafkaMetadata {
         })
     }
 
+    /// The partitions with this broker in their ISR, each with its topic's name.
+    pub fn in_sync_on(&self, broker: BrokerId) -> impl Iterator<Item = (&str, TopicPartition)> {
+        let is_in_sync = move |id: &TopicPartition| {
+            self.topics[&id.topic_id].partitions[&id.partition.value()].isr.contains(&broker)
+        };
+        self.assignments().map(|(topic, id, _)| (topic, id)).filter(move |(_, id)| is_in_sync(id))
+    }
+
     /// The dynamic config of a topic, or else the first of these dynamic configs of brokers that is set.
     #[must_use]
     pub fn topic_config(&self, topic: &str, name: &str, broker: BrokerId, broker_name: &str) -> Option<&str> {

@@ -106,10 +106,11 @@ fn what_cannot_be_imported_is_refused_by_name() {
     let cases = [
         (vec![1, 99, 0], "type 99 in version 0"),
         (vec![1, 3, 9], "type 3 in version 9"),
-        (feature("metadata.version", 20), "older than 3.9"),
+        (vec![0, 2, 0], "of Kafka 2.8"),
         (feature("metadata.version", 34), "metadata.version at level 34"),
         (feature("new.version", 1), "new.version at level 1"),
         (record(21, &[&[1, 0]]), "migrating from ZooKeeper"),
+        (record(21, &[&[2, 0]]), "migrating from ZooKeeper"),
         (partition(1, &[2]), "t-0 is being reassigned"),
         (partition(2, &[]), "its topic is unknown"),
         (config("t", "remote.storage.enable", "true"), "add tiered-segments to"),
@@ -125,6 +126,35 @@ fn what_cannot_be_imported_is_refused_by_name() {
     }
     let tiered = File::formed().with([config("t", "remote.storage.enable", "true")]);
     assert_eq!(tiered.import(&[Unsupported::TieredSegments]), "t");
+}
+
+#[test]
+fn every_older_metadata_version_and_a_finished_migration_are_imported() {
+    for level in 1..=33 {
+        assert_eq!(File::formed().with([feature("metadata.version", level)]).import(&[]), "t");
+    }
+    assert_eq!(File::formed().with([2, 1, 3].map(|state| record(21, &[&[state, 0]]))).import(&[]), "t");
+}
+
+#[test]
+fn a_registered_broker_shows_that_a_cluster_without_feature_records_was_formed() {
+    let endpoint = [&[2][..], &text("PLAINTEXT"), &text("host"), &9092_u16.to_be_bytes(), &[0, 0, 0]].concat();
+    let broker = record(0, &[&1_i32.to_be_bytes(), &[7; 16], &1_i64.to_be_bytes(), &endpoint, &[1, 0, 0, 0]]);
+    let elected = File::at(0).control(LEADER_CHANGE, &[]);
+    assert!(elected.import(&[]).contains("never formed"));
+    assert_eq!(elected.with([broker, topic("t", 1), partition(1, &[])]).import(&[]), "t");
+}
+
+#[test]
+fn a_snapshot_may_end_inside_a_batch() {
+    let snapshot = File::at(0).control(3, &[]).with([topic("before", 1)]).control(4, &[]);
+    let mut replay = Replay::from_snapshot(LogEnd { epoch: 1, offset: 1 }, &snapshot.bytes.into()).expect("valid");
+    let mut batch = File::at(0).builder();
+    for record in [topic("before", 1), topic("after", 2)] {
+        batch.append(TimestampMs(0), None, Some(&record), &[]);
+    }
+    replay.segment(0, &File::at(0).push(batch).bytes.into(), true).expect("valid");
+    assert_eq!(Vec::from_iter(replay.finish().topic_ids.into_keys()), ["after", "before"]);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Where a node's properties come from: the file, then the environment, then the command line.
 
 pub mod bitnami;
+mod cluster_id;
 mod data_directory;
 mod debezium;
 pub mod environment;
@@ -76,6 +77,7 @@ pub fn read_from(named_file: Option<&Path>, overrides: &[String]) -> anyhow::Res
     if let Some(formatted) = Formatted::find(&formatted::directories(&properties))? {
         formatted.apply(&mut properties)?;
     }
+    cluster_id::keep_stored_spelling(&mut properties);
     let validate = |properties: &BTreeMap<String, String>| {
         BrokerConfig::from_properties(properties, &host_name)
             .map_err(|error| anyhow::anyhow!("the settings cannot be used:\n{error}"))

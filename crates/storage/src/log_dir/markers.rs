@@ -72,8 +72,7 @@ impl LogDir {
             self.exclude_older_releases(false)?;
         }
         let path = self.path.join(CLEAN_SHUTDOWN_FILE);
-        let contents = format!("{{\"version\":0,\"brokerEpoch\":{broker_epoch}}}");
-        fs::write_atomically(&path, contents.as_bytes()).at(&path)
+        fs::write_atomically(&path, print_clean_shutdown_marker(broker_epoch).as_bytes()).at(&path)
     }
 
     /// Records whether the broker stops with uncommitted records that it has acknowledged with `acks=1`, in any log.
@@ -132,6 +131,10 @@ pub(crate) fn write_last_broker_epoch(log_dir: &Path, epoch: BrokerEpoch) -> Res
 pub(crate) fn mark_metadata_replaced(directory: &Path) -> Result<(), StorageError> {
     let replaced = directory.join(REPLACED_METADATA_FILE);
     fs::write_atomically(&replaced, b"").at_or_full(&replaced)
+}
+
+pub(crate) fn print_clean_shutdown_marker(broker_epoch: BrokerEpoch) -> String {
+    format!("{{\"version\":0,\"brokerEpoch\":{broker_epoch}}}")
 }
 
 /// A marker that cannot be read counts as none.

@@ -19,6 +19,8 @@ use crate::{METADATA_TOPIC_DIRECTORY, MetaProperties, StorageError};
 pub struct Survey {
     /// Apache Kafka formatted or used the directory, and Vltava never has.
     pub is_apache_kafka: bool,
+    /// A Kafka broker with ZooKeeper wrote `meta.properties`. A migration to KRaft does not change that.
+    pub has_zookeeper_identity: bool,
     pub import_stage: Option<Stage>,
     pub has_metadata_log: bool,
     pub has_partitions: bool,
@@ -62,6 +64,7 @@ impl Survey {
             && !meta_properties::is_later_version(&properties);
         Ok(Self {
             is_apache_kafka,
+            has_zookeeper_identity: is_apache_kafka && properties.lines().any(|line| line.trim() == "version=0"),
             import_stage: Stage::of(directory)?,
             has_metadata_log: quorum_state.is_some(),
             has_partitions,

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use vltava_host::fs;
+use vltava_types::DirectoryId;
 
 use crate::error::AtPath;
 use crate::file::names::{DELETE_SUFFIX, STRAY_SUFFIX, name_of, strip_unique_suffix, unique_name};
@@ -30,6 +31,9 @@ const FUTURE_SUFFIX: &str = "-future";
 
 /// With [`STRAY_SUFFIX`] it names a directory that Kafka neither refuses nor deletes.
 const REVERTED: &str = "vltava-reverted-0";
+
+/// Kafka before 3.7 refuses such a name, but it skips every further partition of its metadata topic.
+const REVERTED_PREFIX_FOR_OLD_KAFKA: &str = "__cluster_metadata-";
 
 /// Keeps the logs that Kafka had set aside, once the rest is deleted.
 const STRAYS: &str = "vltava-kafka-strays";
@@ -104,13 +108,12 @@ impl KafkaDirectory {
         let mut kept = None;
         if self.stage == Some(Stage::Reverting) {
             self.unlink()?;
-            // Its subdirectory hides the files from Kafka, which opens it as a log.
-            let stray = self.originals().join(unique_name(REVERTED, STRAY_SUFFIX));
-            let (own, data) = (self.own_entries()?, stray.join("data"));
+            let (own, place) = (self.own_entries()?, self.place_for_reverted());
+            let data = self.originals().join(&place);
             if !own.is_empty() {
                 fs::create_dir_all_durably(&data).at_or_full(&data)?;
                 move_all(&own, &self.path, &data)?;
-                kept = Some(self.path.join(name_of(&stray)).join("data"));
+                kept = Some(self.path.join(place));
             }
             self.enter(Stage::Returning)?;
         }
@@ -135,7 +138,7 @@ impl KafkaDirectory {
         }
         let (originals, kept) = (self.originals(), self.path.join(STRAYS));
         let mut strays = list(&originals)?;
-        strays.retain(|path| strip_unique_suffix(name_of(path), STRAY_SUFFIX).is_some());
+        strays.retain(|path| is_set_aside(name_of(path)));
         if !strays.is_empty() {
             fs::create_dir_all_durably(&kept).at_or_full(&kept)?;
             move_all(&strays, &originals, &kept)?;
@@ -155,6 +158,18 @@ impl KafkaDirectory {
             .sum())
     }
 
+    /// An unused relative path, where the release of Kafka that had this directory leaves files alone.
+    fn place_for_reverted(&self) -> PathBuf {
+        let identity = contents::read_identity(self.originals().join(MetaProperties::FILE_NAME));
+        if identity.is_ok_and(|identity| identity.directory_id == DirectoryId::ZERO) {
+            let mut names = (1..=i32::MAX).map(|index| format!("{REVERTED_PREFIX_FOR_OLD_KAFKA}{index}"));
+            let name = names.find(|name| !is_directory(&self.originals().join(name)));
+            return Path::new(&name.expect("a directory has fewer entries")).join("vltava-reverted");
+        }
+        // Its subdirectory hides the files from Kafka, which opens it as a log.
+        Path::new(&unique_name(REVERTED, STRAY_SUFFIX)).join("data")
+    }
+
     /// The subdirectory, or the directory itself before the import.
     fn originals(&self) -> PathBuf {
         self.stage.map_or_else(|| self.path.clone(), |stage| stage.path(&self.path))
@@ -172,8 +187,8 @@ impl KafkaDirectory {
     /// Those with names that Kafka uses. Any other is the operator's, and stays in its place.
     fn entries(&self, directory: &Path) -> Result<BTreeMap<String, PathBuf>, StorageError> {
         let is_log = |name: &str| {
-            let mut suffixes = [DELETE_SUFFIX, STRAY_SUFFIX, FUTURE_SUFFIX].into_iter();
-            suffixes.any(|suffix| strip_unique_suffix(name, suffix).is_some())
+            [DELETE_SUFFIX, FUTURE_SUFFIX].into_iter().any(|suffix| strip_unique_suffix(name, suffix).is_some())
+                || is_set_aside(name)
                 || (self.is_log_dir && name.parse::<PartitionName>().is_ok() && is_directory(&directory.join(name)))
         };
         let named = list(directory)?.into_iter().map(|path| (name_of(&path).to_owned(), path));
@@ -195,6 +210,12 @@ impl KafkaDirectory {
         self.stage = Some(stage);
         Ok(())
     }
+}
+
+/// By Kafka, or by an earlier revert.
+fn is_set_aside(name: &str) -> bool {
+    let index = name.strip_prefix(REVERTED_PREFIX_FOR_OLD_KAFKA).and_then(|index| index.parse::<u32>().ok());
+    index > Some(0) || strip_unique_suffix(name, STRAY_SUFFIX).is_some()
 }
 
 /// Never replaces an entry.

@@ -10,7 +10,7 @@ use anyhow::{Context as _, bail, ensure};
 use vltava_broker::config::BrokerConfig;
 use vltava_host::fs;
 use vltava_metadata::features::SupportedFeatures;
-use vltava_storage::import::Stage;
+use vltava_storage::import::{ImportError, Stage};
 use vltava_storage::{LastJournalDir, METADATA_TOPIC_DIRECTORY, Survey};
 
 /// What the directories hold.
@@ -31,6 +31,7 @@ pub fn check(config: &BrokerConfig) -> anyhow::Result<Layout> {
     let (mut with_metadata, mut with_partitions, mut unreadable) = (vec![], None, None);
     // The node's other directories may be Kafka's meanwhile, which calls for different advice.
     paths.iter().try_for_each(|path| check_no_interrupted_import(path, Stage::of(path).ok().flatten()))?;
+    check_no_zookeeper_broker(config)?;
     let mut imported = vec![];
     for path in paths {
         check_no_interrupted_recovery(path)?;
@@ -134,6 +135,25 @@ fn check_no_interrupted_import(path: &Path, stage: Option<Stage>) -> anyhow::Res
         }
         _ => Ok(()),
     }
+}
+
+/// Refuses the directories of a Kafka broker that still uses ZooKeeper. One that has migrated has a metadata log, and
+/// settings for KRaft.
+pub fn check_no_zookeeper_broker(config: &BrokerConfig) -> Result<(), ImportError> {
+    let paths = config.log_dirs.iter().chain([&config.metadata_log_dir]);
+    let surveys = Vec::from_iter(paths.filter_map(|path| Some((path, Survey::of(path).ok()?))));
+    let is_importing = surveys.iter().any(|(_, survey)| survey.import_stage.is_some());
+    let has_migrated = !is_set_for_zookeeper(config) && surveys.iter().any(|(_, survey)| survey.has_metadata_log);
+    match surveys.iter().find(|(_, survey)| survey.has_zookeeper_identity) {
+        Some((path, _)) if !is_importing && !has_migrated => Err(ImportError::ZooKeeper(PathBuf::clone(path))),
+        _ => Ok(()),
+    }
+}
+
+/// Whether Kafka would use ZooKeeper with these settings.
+pub fn is_set_for_zookeeper(config: &BrokerConfig) -> bool {
+    let is_set = |name: &str| config.properties.get(name).is_some_and(|value| !value.trim().is_empty());
+    is_set("zookeeper.connect") && !is_set("process.roles")
 }
 
 pub fn check_format(path: &Path, survey: &Survey) -> anyhow::Result<()> {

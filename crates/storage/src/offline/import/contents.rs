@@ -1,4 +1,4 @@
-//! Examines a directory of Kafka without changing it. That reads only the ends of each segment.
+//! Examines a directory of Kafka without changing it. That reads only the ends of most segments.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use vltava_host::fs::{self, FileExt as _};
 use vltava_protocol::batch::{BatchError, BatchHeader, HEADER_SIZE};
 use vltava_replication::EpochCache;
-use vltava_types::{Offset, TopicId};
+use vltava_types::{DirectoryId, Offset, TopicId};
 
 use super::{FUTURE_SUFFIX, KafkaDirectory, list};
 use crate::error::{AtPath, none_if_corrupt};
@@ -18,9 +18,10 @@ use crate::log_dir::{
     CLEAN_SHUTDOWN_FILE, CLEANER_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LOG_START_CHECKPOINT, RECOVERY_POINT_CHECKPOINT,
 };
 use crate::segment::Segment;
+use crate::segment::scan::Scan;
 use crate::state::epoch_checkpoint::EpochCheckpoint;
 use crate::state::partition_metadata;
-use crate::{METADATA_TOPIC_DIRECTORY, MetaProperties, OffsetCheckpoint, PartitionName, StorageError};
+use crate::{METADATA_TOPIC_DIRECTORY, MetaProperties, OffsetCheckpoint, PartitionName, StorageError, Survey};
 
 /// Why a directory cannot be imported. Each message names its remedy.
 #[derive(Debug, thiserror::Error)]
@@ -28,12 +29,20 @@ use crate::{METADATA_TOPIC_DIRECTORY, MetaProperties, OffsetCheckpoint, Partitio
 pub enum ImportError {
     #[error(transparent)]
     Storage(#[from] StorageError),
-    #[error("{} is from a broker that uses ZooKeeper. Migrate the cluster to KRaft with Kafka 3.9, or use `vltava mirror`", .0.display())]
+    #[error(
+        "{} belongs to Apache Kafka with ZooKeeper, which Vltava does not import; nothing was changed. Start Kafka \
+         again, and copy its records and offsets to a new cluster with `vltava mirror`; docs/start/migration.md has \
+         the recipe. If the cluster is migrating to KRaft, finalize that migration instead, and use the broker's \
+         settings for KRaft",
+        .0.display()
+    )]
     ZooKeeper(PathBuf),
-    #[error("{} is missing or unusable ({reason}). Start and stop this node once with Kafka 3.9 or later", path.display())]
+    #[error("{} is missing or unusable ({reason}). Start and stop this node once with Kafka", path.display())]
     Identity { path: PathBuf, reason: String },
     #[error(
-        "{} has messages of format 0 or 1. With Kafka, delete them or let them expire, or use MirrorMaker 2", .0.display()
+        "{} has messages of format 0 or 1, which Vltava cannot read. With Kafka, delete all records of that segment or \
+         let them expire, or copy them to a new topic and delete this one. Or use MirrorMaker 2",
+        .0.display()
     )]
     OldFormat(PathBuf),
     #[error("{} is left from an interrupted compaction. Start and stop this node once with Kafka", .0.display())]
@@ -50,6 +59,7 @@ pub enum ImportError {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Contents {
+    /// Before Kafka 3.7 a directory has no id, which [`DirectoryId::ZERO`] stands for.
     pub identity: MetaProperties,
     pub is_clean: bool,
     pub metadata_log: Option<PathBuf>,
@@ -151,6 +161,11 @@ impl KafkaDirectory {
                 segments,
             });
         }
+        // Every later stage has passed this check.
+        if self.stage.is_none() {
+            let has_migrated = Survey::of(&self.path)?.has_zookeeper_identity;
+            logs.iter().try_for_each(|log| log.check_format_below(log.old_formats_end(has_migrated)))?;
+        }
         let metadata_log = entries.get(METADATA_TOPIC_DIRECTORY).cloned();
         Ok(Contents { identity, is_clean, metadata_log, logs })
     }
@@ -180,6 +195,36 @@ impl KafkaLog {
         Ok(found)
     }
 
+    /// The offset below which a segment may have old messages after its first batch. That happens if a topic's
+    /// `message.format.version` was lowered, or differed between its leaders.
+    ///
+    /// Kafka clears the leader epochs when it appends an old message. Releases before 2.2 did not, and a compacted log
+    /// may still have their messages. Only a broker with ZooKeeper has accepted old messages, so any other has at most
+    /// copied them, from its log start on.
+    fn old_formats_end(&self, has_migrated: bool) -> Offset {
+        match self.epochs.entries().first().map(|first| first.start_offset) {
+            Some(_) if has_migrated && self.cleaned_below.is_some() => Offset(i64::MAX),
+            Some(start) if has_migrated || self.log_start_offset < start => start,
+            Some(_) => Offset(0),
+            None => Offset(i64::MAX),
+        }
+    }
+
+    /// Reads the header of every batch below `end`.
+    fn check_format_below(&self, end: Offset) -> Result<(), ImportError> {
+        for (&base_offset, (path, _)) in self.segments.range(..end) {
+            let segment = Segment::for_reading(&self.directory, base_offset)?;
+            let mut scan = segment.scan(0, segment.size(), Scan::LONG);
+            while let Some(batch) = none_if_corrupt(scan.next())? {
+                if end <= batch.header.next_offset() {
+                    return Ok(());
+                }
+            }
+            check_format_at(path, scan.position())?;
+        }
+        Ok(())
+    }
+
     /// The offsets between one segment's last batch and the next segment. A corrupt segment is left to recovery.
     pub(super) fn gaps_between_segments(&self) -> Result<Vec<Range<Offset>>, StorageError> {
         let mut gaps = vec![];
@@ -192,14 +237,16 @@ impl KafkaLog {
     }
 }
 
-fn read_identity(path: PathBuf) -> Result<MetaProperties, ImportError> {
+pub(super) fn read_identity(path: PathBuf) -> Result<MetaProperties, ImportError> {
     let text = fs::read_to_string(&path).map_err(|error| error.to_string());
-    if text.as_ref().is_ok_and(|text| text.lines().any(|line| line.trim() == "version=0")) {
-        return Err(ImportError::ZooKeeper(path));
-    }
-    // Java escapes the padding of a cluster id.
-    let identity = text.and_then(|text| MetaProperties::parse(&text.replace("\\=", "=")));
-    identity.map_err(|reason| ImportError::Identity { path, reason })
+    text.and_then(|text| parse_identity(&text)).map_err(|reason| ImportError::Identity { path, reason })
+}
+
+fn parse_identity(text: &str) -> Result<MetaProperties, String> {
+    // Java escapes the padding of a cluster id. A broker that has migrated from ZooKeeper keeps version 0.
+    let text = text.replace("\\=", "=").replace("version=0", "version=1").replace("broker.id=", "node.id=");
+    // The first line with a key counts.
+    MetaProperties::parse(&format!("{text}\ndirectory.id={}", DirectoryId::ZERO))
 }
 
 /// The files of one log, by base offset.
@@ -218,7 +265,7 @@ impl LogFiles {
             let Some((base_offset, suffix)) = numbered_file(&path) else { continue };
             match suffix {
                 _ if suffix.ends_with(SWAP_SUFFIX) => return Err(ImportError::Swap(path)),
-                LOG_SUFFIX => _ = files.segments.insert(base_offset, (path.clone(), segment_size(&path)?)),
+                LOG_SUFFIX => _ = files.segments.insert(base_offset, (path.clone(), check_format_at(&path, 0)?)),
                 OFFSET_INDEX_SUFFIX | TIME_INDEX_SUFFIX => _ = files.indexed.insert(base_offset),
                 _ if suffix.split_once('.') == Some((LOG_SUFFIX, DELETED_SUFFIX)) => {
                     files.deleted.insert(base_offset);
@@ -230,13 +277,13 @@ impl LogFiles {
     }
 }
 
-/// Fails for a segment that begins with an old message format.
-fn segment_size(path: &Path) -> Result<u64, ImportError> {
+/// Fails if the segment has a message of an old format at this position. Returns the segment's size.
+fn check_format_at(path: &Path, position: u64) -> Result<u64, ImportError> {
     let file = fs::OpenOptions::new().read(true).open(path).at(path)?;
     let (bytes, mut header) = (file.metadata().at(path)?.len(), [0; HEADER_SIZE]);
-    let header = &mut header[..bytes.min(HEADER_SIZE as u64) as usize];
-    file.read_exact_at(header, 0).at(path)?;
-    // A preallocated segment begins with zeros.
+    let header = &mut header[..bytes.saturating_sub(position).min(HEADER_SIZE as u64) as usize];
+    file.read_exact_at(header, position).at(path)?;
+    // A preallocated segment has zeros.
     let is_old = matches!(BatchHeader::parse(header), Err(BatchError::UnsupportedMagic { magic: 0 | 1 }));
     if is_old && header.iter().any(|byte| *byte != 0) {
         return Err(ImportError::OldFormat(path.to_owned()));

@@ -10,9 +10,9 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::Path;
 
-use vltava_host::fs;
+use vltava_host::{fs, random};
 use vltava_replication::EpochCache;
-use vltava_types::{BrokerEpoch, LeaderEpoch, Offset};
+use vltava_types::{BrokerEpoch, DirectoryId, LeaderEpoch, Offset};
 
 use super::{ImportError, KafkaDirectory, KafkaLog, is_directory, list};
 use crate::error::AtPath;
@@ -23,7 +23,7 @@ use crate::file::names::{
 use crate::log::cleaner::empty_batch_at;
 use crate::log_dir::{
     CLEAN_SHUTDOWN_FILE, HIGH_WATERMARK_CHECKPOINT, LOG_START_CHECKPOINT, RECOVERY_POINT_CHECKPOINT,
-    mark_metadata_replaced, write_last_broker_epoch,
+    mark_metadata_replaced, parse_clean_shutdown_marker, print_clean_shutdown_marker, write_last_broker_epoch,
 };
 use crate::segment::transaction_index::{TRANSACTION_INDEX_SUFFIX, TransactionIndexFiles};
 use crate::state::{epoch_checkpoint, partition_metadata};
@@ -66,7 +66,13 @@ impl KafkaDirectory {
             mark_metadata_replaced(&self.path)?;
         }
         if contents.is_clean {
-            copy(&self.originals().join(CLEAN_SHUTDOWN_FILE), &self.path)?;
+            let [original, marker] = [&self.originals(), &self.path].map(|path| path.join(CLEAN_SHUTDOWN_FILE));
+            // Before Kafka 3.7, the file is empty.
+            let epoch = parse_clean_shutdown_marker(&fs::read(&original).at(&original)?).unwrap_or(plan.broker_epoch);
+            fs::write(&marker, print_clean_shutdown_marker(epoch)).at_or_full(&marker)?;
+        }
+        if contents.identity.directory_id == DirectoryId::ZERO {
+            contents.identity.directory_id = DirectoryId::from_random(random::bytes());
         }
         let identity = self.path.join(MetaProperties::FILE_NAME);
         fs::write(&identity, contents.identity.print()).at_or_full(&identity)?;

@@ -15,6 +15,7 @@ use vltava_types::{BrokerId, Offset, TopicPartition};
 
 use super::answers::{CleanupPolicy, Replica};
 use super::{REFUSED, explain_lock};
+use crate::node::preflight;
 
 /// A refusal lists no more causes.
 const MAX_CAUSES: usize = 20;
@@ -37,6 +38,7 @@ pub struct Examination {
 impl Examination {
     /// `directories` are those of [`super::directories`].
     pub fn of(config: BrokerConfig, directories: Vec<KafkaDirectory>) -> anyhow::Result<Self> {
+        preflight::check_no_zookeeper_broker(&config)?;
         let contents = directories.iter().map(KafkaDirectory::examine).collect::<Result<Vec<_>, _>>()?;
         let metadata_log = check_layout(&config, &directories, &contents)?;
         let metadata =
@@ -79,6 +81,9 @@ impl Examination {
             }
             internal.finish(&log.partition.to_string(), &options, &mut local);
         }
+        if registered.is_some_and(Vec::is_empty) {
+            report_missing_logs(&metadata, config.node_id, &replicas, &options, &mut local);
+        }
         Ok(Self { config, directories, contents, metadata, local, replicas, options, lost })
     }
 
@@ -110,6 +115,27 @@ impl Examination {
         ensure!(causes.is_empty(), "{REFUSED}: {}", causes.join(".\n"));
         converted.adjustments.iter().for_each(|adjustment| tracing::warn!("{adjustment}"));
         Ok(())
+    }
+}
+
+/// Before `metadata.version` 3.7, a broker registers no directory ids. Only its logs show that a directory is missing.
+fn report_missing_logs(
+    metadata: &KafkaMetadata,
+    node_id: BrokerId,
+    replicas: &BTreeMap<TopicPartition, Replica>,
+    options: &Options,
+    local: &mut Converted,
+) {
+    let in_sync = metadata.in_sync_on(node_id);
+    let mut missing = in_sync.filter(|(topic, id)| !vltava_kraft::is_left_out(topic) && !replicas.contains_key(id));
+    if let Some((topic, id)) = missing.next() {
+        let detail = format!(
+            "log.dirs lacks {} of this broker's partitions, such as {topic}-{}. Add or mount the directory that has \
+             them. If Kafka was killed while it created them, start and stop it once",
+            missing.count() + 1,
+            id.partition
+        );
+        local.leave_behind(Unsupported::MissingRecords, detail, options);
     }
 }
 
