@@ -12,6 +12,7 @@
 
 mod answers;
 mod comparison;
+mod empty_node;
 mod examination;
 mod questions;
 mod rendezvous;
@@ -26,7 +27,7 @@ use vltava_broker::security::Security;
 use vltava_host::{fs, random, task};
 use vltava_metadata::ClusterImage;
 use vltava_metadata::recovery::Recovery;
-use vltava_quorum::recovery;
+use vltava_quorum::{StoredMember, recovery};
 use vltava_storage::import::{KafkaDirectory, KafkaLock, LinkPlan, Stage};
 use vltava_storage::{MetaProperties, StorageError, Survey};
 use vltava_types::{BrokerEpoch, IncarnationId};
@@ -40,8 +41,12 @@ pub async fn run_if_requested(config: &BrokerConfig) -> anyhow::Result<()> {
     if !config.values().boolean("vltava.import.kafka") {
         return Ok(());
     }
-    let config = config.clone();
-    let Some((examination, security, _locks)) = task::blocking(move || prepare(config)).await? else { return Ok(()) };
+    let owned = config.clone();
+    let (examination, security, _locks) = match task::blocking(move || prepare(owned)).await? {
+        Found::Vltava => return Ok(()),
+        Found::Nothing => return empty_node::wait_for_cluster(config).await,
+        Found::Kafka(prepared) => *prepared,
+    };
     let examination = Arc::new(examination);
     let rendezvous = Rendezvous::open(&examination, &security).await?;
     let outcome = match rendezvous.wait(&examination).await {
@@ -131,39 +136,40 @@ fn explain_lock(error: StorageError) -> anyhow::Error {
     }
 }
 
-/// `None` if there is nothing to import. The start itself refuses an interrupted revert.
-fn prepare(config: BrokerConfig) -> anyhow::Result<Option<(Examination, Security, Vec<KafkaLock>)>> {
+/// Whose data a node's directories hold.
+enum Found {
+    Kafka(Box<(Examination, Security, Vec<KafkaLock>)>),
+    /// The start itself refuses an interrupted revert.
+    Vltava,
+    Nothing,
+}
+
+fn prepare(config: BrokerConfig) -> anyhow::Result<Found> {
+    preflight::check_no_zookeeper_broker(&config)?;
     // A node that has completed its import starts without a failed directory.
     let surveys = Vec::from_iter(paths(&config).into_iter().filter_map(|path| Survey::of(path).ok()));
     let has_stage =
         |stages: [Stage; 2]| surveys.iter().any(|it| it.import_stage.is_some_and(|it| stages.contains(&it)));
     if has_stage([Stage::Reverting, Stage::Returning]) {
-        return Ok(None);
+        return Ok(Found::Vltava);
     }
     let is_pending = surveys.iter().any(|survey| survey.is_apache_kafka) || has_stage([Stage::Moving, Stage::Linking]);
-    if !is_pending && surveys.iter().any(|survey| survey.has_metadata_log || survey.has_partitions) {
-        return Ok(None);
+    // A node that has only waited for a quorum has an empty metadata log.
+    let has_waited = StoredMember::read(&config.metadata_log_dir).is_some_and(|member| !member.has_cluster);
+    let is_used = |it: &Survey| it.has_partitions || it.import_stage.is_some() || (it.has_metadata_log && !has_waited);
+    if !is_pending && surveys.iter().any(is_used) {
+        return Ok(Found::Vltava);
     }
     let directories = directories(&config).context(REFUSED)?;
     if !is_pending {
-        return check_may_start_empty(&config).map(|()| None);
+        return Ok(Found::Nothing);
     }
     let locks = lock(&directories).context(REFUSED)?;
     let security = check_settings(&config)?;
     let examination = Examination::of(config, directories).context(REFUSED)?;
     examination.check(&examination.local)?;
     security.install();
-    Ok(Some((examination, security, locks)))
-}
-
-/// A node that replaces or joins others may have the setting too.
-fn check_may_start_empty(config: &BrokerConfig) -> anyhow::Result<()> {
-    let path = config.metadata_log_dir.display();
-    let problem = format!("vltava.import.kafka is set, but Kafka has not used {path}; check log.dirs and the mounts");
-    let is_only_voter = config.is_alone() || config.quorum.voters.keys().eq([&config.node_id]);
-    ensure!(!is_only_voter, "{problem}. For a new cluster, remove that setting");
-    tracing::warn!("{problem}. This node starts empty");
-    Ok(())
+    Ok(Found::Kafka(Box::new((examination, security, locks))))
 }
 
 const REFUSED: &str = "cannot import from Apache Kafka; nothing was changed";
