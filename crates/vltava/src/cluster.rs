@@ -12,6 +12,7 @@ mod directory;
 mod plan;
 pub mod ports;
 mod registry;
+mod registry_proxy;
 mod secure;
 pub mod temporary;
 
@@ -31,6 +32,7 @@ use crate::signals::Signals;
 use crate::{ClusterArguments, ClusterOutput};
 pub use broker::Broker;
 pub use plan::{Plan, plan};
+use registry_proxy::RegistryProxy;
 use secure::Secrets;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -77,7 +79,7 @@ fn run_in(
         // Check the ports before any file changes, because the files may belong to a running cluster.
         ports::check(arguments).await?;
         // A secure cluster creates its directory for the owner alone.
-        let (plans, security) = prepare(arguments)?;
+        let (plans, security, secrets) = prepare(arguments)?;
         if let Err(error) = directory::ignore_in_git(&arguments.data_dir) {
             tracing::warn!(%error, "cannot write .gitignore in {}", arguments.data_dir.display());
         }
@@ -93,7 +95,7 @@ fn run_in(
             biased;
             signal = signals.next() => stopping(signal),
             () = end => stopping("the process that started it has exited"),
-            outcome = supervise(arguments, &mut brokers, &security) => outcome,
+            outcome = supervise(arguments, &mut brokers, &security, secrets.as_ref()) => outcome,
         };
         if arguments.temporary {
             // Nobody will read the data again.
@@ -108,19 +110,19 @@ fn run_in(
 }
 
 /// The brokers' plans, and how a client connects to them.
-fn prepare(arguments: &ClusterArguments) -> anyhow::Result<(Vec<Plan>, Security)> {
+fn prepare(arguments: &ClusterArguments) -> anyhow::Result<(Vec<Plan>, Security, Option<Secrets>)> {
     if !arguments.secure {
         secure::refuse_if_secured(&arguments.data_dir)?;
         // The client properties of an earlier secured cluster would make the other commands use TLS and SASL.
         secure::remove_client_properties(&arguments.data_dir)?;
-        return Ok((plan(arguments, None)?, Security::default()));
+        return Ok((plan(arguments, None)?, Security::default(), None));
     }
     let secrets = Secrets::prepare(&arguments.data_dir, arguments.host)?;
     let plans = plan(arguments, Some(&secrets))?;
     let addresses = Vec::from_iter(plans.iter().map(|plan| plan.address.as_str()));
     let security = secrets.write_client_properties(&addresses.join(","))?;
     tracing::info!("clients connect with --command-config {}", secrets.client_properties.display());
-    Ok((plans, security))
+    Ok((plans, security, Some(secrets)))
 }
 
 /// The value of `bootstrap.servers`.
@@ -130,14 +132,20 @@ pub fn bootstrap(brokers: &[Broker]) -> String {
 
 /// Waits until the cluster is ready, prints its addresses, and monitors it until every broker has exited. With
 /// `--control`, it returns at the end of the commands instead.
-async fn supervise(arguments: &ClusterArguments, brokers: &mut [Broker], security: &Security) -> anyhow::Result<()> {
+async fn supervise(
+    arguments: &ClusterArguments,
+    brokers: &mut [Broker],
+    security: &Security,
+    secrets: Option<&Secrets>,
+) -> anyhow::Result<()> {
     let deadline = || Instant::now() + Duration::from_secs(arguments.start_timeout);
     wait_until_ready(brokers, security, deadline()).await?;
     if let Some(file) = &arguments.apply {
         apply::to_cluster(file, arguments, &bootstrap(brokers)).await?;
     }
     brokers.iter_mut().try_for_each(Broker::write_pid_file)?;
-    announce(arguments, brokers).await;
+    let proxy = if arguments.temporary { Some(RegistryProxy::start(arguments.host, brokers).await?) } else { None };
+    announce(arguments, brokers, secrets, proxy.as_ref()).await;
     let mut commands = arguments.control.then(control::commands);
     loop {
         let command = futures::future::OptionFuture::from(commands.as_mut().map(|commands| commands.recv()));
@@ -162,17 +170,26 @@ async fn supervise(arguments: &ClusterArguments, brokers: &mut [Broker], securit
             }
         }
         ensure!(arguments.control || brokers.iter().any(Broker::is_running), "every broker has exited");
-        if let Some(line) = command {
-            let reply = match control::execute(&line, brokers, security, deadline()).await {
-                Ok(node_id) => json!({ "node_id": node_id }),
-                Err(error) => json!({ "error": format!("{error:#}") }),
-            };
+        let reply = match command {
+            Some(line) => Some(control::execute(&line, brokers, security, deadline()).await),
+            None => None,
+        };
+        if let Some(proxy) = &proxy {
+            proxy.update(brokers);
+        }
+        if let Some(reply) = reply {
+            let reply = reply.unwrap_or_else(|error| json!({ "error": format!("{error:#}") }));
             print(reply.to_string()).await;
         }
     }
 }
 
-async fn announce(arguments: &ClusterArguments, brokers: &[Broker]) {
+async fn announce(
+    arguments: &ClusterArguments,
+    brokers: &[Broker],
+    secrets: Option<&Secrets>,
+    proxy: Option<&RegistryProxy>,
+) {
     let describe = |Broker { plan, .. }: &Broker| {
         let file = plan.directory.join("server.properties");
         json!({
@@ -188,10 +205,14 @@ async fn announce(arguments: &ClusterArguments, brokers: &[Broker]) {
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let line = if arguments.control || arguments.output == ClusterOutput::Json {
         let data_dir = std::path::absolute(&arguments.data_dir).unwrap_or_else(|_| arguments.data_dir.clone());
+        let scheme = described[0]["schema_registry_url"].as_str().and_then(|url| url.split("://").next());
         let cluster = json!({
             "bootstrap_servers": bootstrap(brokers),
             "data_dir": data_dir.display().to_string(),
             "client_properties": arguments.secure.then(|| data_dir.join(CLIENT_PROPERTIES).display().to_string()),
+            // Without --control, the output is likely to end up in a terminal or a log.
+            "login": secrets.filter(|_| arguments.control).map(Secrets::login),
+            "single_registry_url": scheme.zip(proxy).map(|(scheme, proxy)| format!("{scheme}://{}", proxy.address)),
             "brokers": described,
             "warnings": warnings,
         });

@@ -10,6 +10,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
+use serde_json::{Value, json};
 use vltava_cli::bootstrap::local_cluster::{CLIENT_PROPERTIES, SECRETS};
 use vltava_cli::settings_file::{read_settings, write_private};
 use vltava_client::Security;
@@ -66,6 +67,16 @@ impl Secrets {
             ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer".to_owned()),
             ("super.users", format!("User:{ADMIN}")),
         ]
+    }
+
+    /// What a client needs to connect as the administrator, with the first password.
+    pub fn login(&self) -> Value {
+        json!({
+            "mechanism": MECHANISM,
+            "username": ADMIN,
+            "password": self.password,
+            "ca_file": self.authority.display().to_string(),
+        })
     }
 
     /// Writes the administrator's client settings and loads them. The user's changes to the file are kept, except for
