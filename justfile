@@ -41,7 +41,7 @@ rolling-upgrade *old_binary:
 bench name="storage" *arguments="":
     cargo xtask bench {{name}} {{arguments}}
 
-# Build the tarball, the Python and npm packages, the images and their checksums in target/artifacts.
+# Build the tarball, the packages for tests, the images and their checksums in target/artifacts.
 release *options:
     cargo xtask release {{options}}
 

@@ -99,11 +99,15 @@ def test_commands_get_one_reply_each_and_brokers_keep_their_addresses(tmp_path):
         for line, cause in {
             "": "the commands are", "kill 4": "no broker 4", "stop 1": "the commands are", "x" * 9999: "the commands",
             "leader absent 0": "does not exist", "leader orders 1": "does not exist",
+            "create orders 2": "a partition count of 1", "create a b 1": "cannot create the topic a b",
+            "create new -1": "not a partition count", "create new 0": "cannot create the topic new",
         }.items():
             assert cause in call(process, line)["error"]
+        assert call(process, "create orders 1") == call(process, "recover") == {}
         first = call(process, "leader orders 0")["node_id"]
         call(process, f"pause {first}")
         assert call(process, "leader orders 0")["node_id"] != first
+        assert f"broker {first} (paused)" in call(process, "logs")["logs"]
         for line in [f"resume {first}", "restart 1", "kill 1", "kill 2", "kill 3"]:
             assert call(process, line) == {"node_id": int(line[-1])}
         assert "is not running" in call(process, "pause 1")["error"]

@@ -37,6 +37,8 @@ const NEWEST_CONFLUENT: &[&str] = &[
     "markdown-it-py==4.4.0",
     "mdit-py-plugins==0.8.0",
 ];
+const MIGRATION_TOOLS: &[&str] =
+    &["Django==5.2.20", "alembic==1.20.1", "SQLAlchemy==2.1.10", "psycopg[binary]==3.3.11"];
 /// Everything that the suite in `tests/deploy` needs from PyPI; the schemas of Kubernetes are in kubernetes-validate.
 pub const DEPLOYMENT: &[&str] = &[
     PYTEST,
@@ -98,6 +100,11 @@ pub fn python(name: &str, packages: &[&str]) -> anyhow::Result<PathBuf> {
 /// The environment of most suites and benchmarks; returns its interpreter.
 pub fn confluent() -> anyhow::Result<PathBuf> {
     python("confluent-kafka", NEWEST_CONFLUENT)
+}
+
+/// Django and Alembic; returns their interpreter.
+pub fn migration_tools() -> anyhow::Result<PathBuf> {
+    python("migration-tools", MIGRATION_TOOLS)
 }
 
 /// The tests for kafkajs beside their installed packages, where node looks for them; returns the directory.
@@ -176,6 +183,11 @@ pub fn tiered_kafka_broker() -> anyhow::Result<PathBuf> {
 /// Java's Avro library; returns a file with its class path.
 pub fn avro() -> anyhow::Result<PathBuf> {
     maven_class_path("tests/schemas/pom.xml", "avro")
+}
+
+/// What the Java package is compiled against; returns a file with its class path.
+pub fn junit_and_spring() -> anyhow::Result<PathBuf> {
+    maven_class_path("deploy/packages/java/pom.xml", "junit-and-spring")
 }
 
 /// The user's `MAVEN_OPTS` if there are any, because the JVM refuses two garbage collectors.

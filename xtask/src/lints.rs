@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::ensure;
 
 use crate::sim::sim_cargo;
-use crate::{cargo, install, python_module, root, run};
+use crate::{cargo, install, packages, python_module, root, run, target};
 
 /// The environment in which cargo compiles the workspace's own crates with clippy, and fails on any warning. One pass then
 /// builds and lints, in about the time of the build alone.
@@ -26,7 +26,18 @@ pub fn all_but_clippy() -> anyhow::Result<()> {
         .args(["--max-warnings=0", "tests", "crates/console/assets", "deploy/packages", "--config"])
         .arg(eslint.join("eslint.config.mjs"))
         .current_dir(root()))?;
+    packages::compile_java(&target().join("java-lints"))?;
+    go()?;
     run(cargo().args(["fmt", "--all", "--check"]))
+}
+
+fn go() -> anyhow::Result<()> {
+    let module = root().join("deploy/packages/go");
+    run(Command::new("go").arg("vet").current_dir(&module))?;
+    let listed = Command::new("gofmt").arg("-l").arg(module).output()?;
+    let files = String::from_utf8_lossy(&listed.stdout);
+    ensure!(listed.status.success() && files.is_empty(), "run gofmt -w on {files}");
+    Ok(())
 }
 
 /// actionlint also passes the workflows' scripts to ShellCheck.

@@ -114,7 +114,7 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Build the tarball, the Python and npm packages, the images and their checksums in target/artifacts.
+    /// Build the tarball, the packages for tests, the images and their checksums in target/artifacts.
     Release {
         /// Leave out the images, which need a Docker engine.
         #[arg(long)]

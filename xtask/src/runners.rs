@@ -191,6 +191,9 @@ pub fn schemas(selection: &Selection) -> anyhow::Result<()> {
 
 pub fn connect(selection: &Selection) -> anyhow::Result<()> {
     let mut tests = process_tests("connect", selection)?;
+    if selection.is_long {
+        tests.env("MIGRATION_PYTHON", install::migration_tools()?);
+    }
     run(tests.env("CONNECT_CLASS_PATH", install::connect()?).env("NEWEST_POSTGRES", install::newest_postgres()?))
 }
 
@@ -263,8 +266,11 @@ pub fn packages(selection: &Selection) -> anyhow::Result<()> {
     let output = empty_directory(target().join("test-packages"))?;
     // Its symbols would double the time of compressing it.
     run(Command::new("strip").arg(build_for_tests()?).arg("-o").arg(output.join("vltava")))?;
-    crate::packages::build(&output.join("vltava"), &output)?;
-    run(process_tests("packages", selection)?.env("VLTAVA_PACKAGES", output))
+    let build = if selection.is_long { crate::packages::build } else { crate::packages::build_for_python_and_node };
+    build(&output.join("vltava"), &output)?;
+    // The tests install the jar, which must stay out of the user's own Maven repository.
+    let repository = target().join("clients/maven-examples");
+    run(process_tests("packages", selection)?.env("VLTAVA_PACKAGES", output).env("MAVEN_REPOSITORY", repository))
 }
 
 pub fn readme(selection: &Selection) -> anyhow::Result<()> {

@@ -52,7 +52,7 @@ const fn whole(phase: Phase, name: &'static str, title: &'static str, run: fn() 
 
 /// In each phase of `.ci/run`, lanes take the suites in this order, so the longest come first.
 const SUITES: &[Suite] = &[
-    whole(Build, "style", "rustfmt, ruff, mypy and ESLint", lints::all_but_clippy),
+    whole(Build, "style", "rustfmt, ruff, mypy, ESLint, javac and go vet", lints::all_but_clippy),
     whole(Build, "workspace-build", "Build of the broker, the tests and the examples", runners::workspace_build),
     whole(Build, "sim-build", "Build of the simulator", || run(sim::tests_command().arg("--no-run"))),
     tests(RustTests, "workspace", "Tests of all crates and the fuzzers' corpora, without root", runners::workspace),
@@ -92,7 +92,7 @@ const SUITES: &[Suite] = &[
     tests(Brokers, "harness", "The harness's timeouts and selection of tests", runners::harness),
     tests(Long, "long-cluster", "More faults on real broker processes", runners::cluster),
     tests(Long, "long-cli", "More of the command line", runners::cli),
-    tests(Long, "long-packages", "Twenty temporary clusters, and more local ones", runners::packages),
+    tests(Long, "long-packages", "More clusters, and the Java and Go packages", runners::packages),
     tests(Long, "long-readme", "The page on three hosts, in namespaces. Needs root", runners::readme),
     tests(Long, "long-deploy", "Brokers with the Helm chart's settings", |selection| {
         run(&mut runners::deploy(selection)?)
@@ -142,7 +142,7 @@ const SUITES: &[Suite] = &[
         "Manifests and the Helm chart on Kubernetes. Needs root and cgroup v1",
         runners::kubernetes,
     ),
-    whole(OnRequest, "lints", "rustfmt, clippy, ruff, mypy and ESLint", lints::check),
+    whole(OnRequest, "lints", "The suite style, and clippy", lints::check),
     whole(OnRequest, "broker-build", "Build of the broker that the suites test", || build_for_tests().map(drop)),
 ];
 

@@ -5,6 +5,20 @@ export interface ClusterOptions {
   settings?: Record<string, string | number | boolean>;
   /** Limits the start and each later wait. 60 by default. */
   timeoutSeconds?: number;
+  /** Topics to create, with their partition counts. */
+  topics?: Record<string, number>;
+  /** Requires TLS, a login and ACLs. */
+  secure?: boolean;
+  /** The path of a file for `vltava apply`. */
+  apply?: string;
+}
+
+/** The administrator of a secured cluster. Clients use SASL_SSL, and trust the PEM file `caFile`. */
+export interface Login {
+  readonly mechanism: string;
+  readonly username: string;
+  readonly password: string;
+  readonly caFile: string;
 }
 
 /** One broker process. It keeps its addresses across restarts. */
@@ -29,12 +43,36 @@ export interface Cluster {
   readonly bootstrapServers: string;
   /** The registries of all brokers, separated by commas. */
   readonly schemaRegistryUrl: string;
+  /** One URL that leads to the registry of a broker that is neither killed nor paused. */
+  readonly singleRegistryUrl: string;
+  readonly login: Login | null;
+  /** What kafkajs needs to connect, as the administrator if the cluster is secured. */
+  readonly clientConfig: {
+    brokers: string[];
+    ssl?: { ca: string[] };
+    sasl?: { mechanism: "scram-sha-512"; username: string; password: string };
+  };
   readonly brokers: readonly Broker[];
+  /** Creates the topic, unless it exists with this partition count, by default 1. */
+  createTopic(name: string, partitions?: number): Promise<void>;
   /** Waits until a broker that is neither killed nor paused leads the partition, by default 0. */
   leader(topic: string, partition?: number): Promise<Broker>;
+  /** Brings back all killed and paused brokers, and waits until their replicas are in sync. */
+  recover(): Promise<void>;
+  /** The end of each broker's log. */
+  logs(): Promise<string>;
   /** Ends the brokers and removes their data. The end of this process does that too. */
   stop(): Promise<void>;
 }
 
 /** Starts the brokers and waits until they are ready. */
 export function startCluster(options?: ClusterOptions): Promise<Cluster>;
+
+/**
+ * Runs `test` with a cluster, and prints the brokers' logs if it throws. Then it stops the cluster.
+ * Calls with `shared` and the same options, except for `topics`, get the same cluster, which recovers after each.
+ */
+export function withCluster<T>(
+  options: ClusterOptions & { shared?: boolean },
+  test: (cluster: Cluster) => T | Promise<T>,
+): Promise<T>;

@@ -2,7 +2,7 @@
 "use strict";
 
 const { spawn } = require("node:child_process");
-const { existsSync } = require("node:fs");
+const { existsSync, readFileSync } = require("node:fs");
 const { join } = require("node:path");
 const { createInterface } = require("node:readline");
 
@@ -51,7 +51,7 @@ class Supervisor {
     this.#child.stdin.write(`${words.join(" ").replaceAll("\n", " ")}\n`);
     const reply = await this.read();
     if (reply.error) throw new Error(reply.error);
-    return reply.node_id;
+    return reply;
   }
 
   async stop() {
@@ -71,10 +71,11 @@ class Supervisor {
   }
 }
 
-async function startCluster({ brokers: count = 3, settings = {}, timeoutSeconds = 60 } = {}) {
+async function startCluster({ brokers: count = 3, settings = {}, timeoutSeconds = 60, topics = {}, secure, apply } = {}) {
   const overrides = Object.entries(settings).map(([name, value]) => `--override=${name}=${value}`);
   const timeout = `--start-timeout=${Math.ceil(timeoutSeconds)}`;
-  const supervisor = new Supervisor([`--brokers=${count}`, timeout, ...overrides]);
+  const optional = [secure && "--secure", apply && `--apply=${apply}`].filter(Boolean);
+  const supervisor = new Supervisor([`--brokers=${count}`, timeout, ...overrides, ...optional]);
   const ready = await supervisor.read();
   ready.warnings.forEach((warning) => process.emitWarning(warning));
   const brokers = ready.brokers.map((broker) => {
@@ -91,13 +92,59 @@ async function startCluster({ brokers: count = 3, settings = {}, timeoutSeconds 
       restart: command("restart"),
     };
   });
-  return {
+  const { ca_file: caFile, ...sasl } = ready.login ?? {};
+  const security = caFile && {
+    ssl: { ca: [readFileSync(caFile, "utf8")] },
+    sasl: { ...sasl, mechanism: sasl.mechanism.toLowerCase() },
+  };
+  const cluster = {
     bootstrapServers: ready.bootstrap_servers,
     schemaRegistryUrl: brokers.flatMap((broker) => broker.schemaRegistryUrl ?? []).join(","),
+    singleRegistryUrl: ready.single_registry_url,
+    login: caFile ? { ...sasl, caFile } : null,
+    clientConfig: { brokers: brokers.map((broker) => broker.address), ...security },
     brokers,
-    leader: async (topic, partition = 0) => brokers[(await supervisor.call("leader", topic, partition)) - 1],
+    createTopic: async (name, partitions = 1) => void (await supervisor.call("create", name, partitions)),
+    leader: async (topic, partition = 0) => brokers[(await supervisor.call("leader", topic, partition)).node_id - 1],
+    recover: async () => void (await supervisor.call("recover")),
+    logs: async () => (await supervisor.call("logs")).logs,
     stop: () => supervisor.stop(),
   };
+  try {
+    await createTopics(cluster, topics);
+  } catch (error) {
+    await cluster.stop();
+    throw error;
+  }
+  return cluster;
 }
 
-module.exports = { startCluster };
+async function createTopics(cluster, topics) {
+  for (const [name, partitions] of Object.entries(topics)) await cluster.createTopic(name, partitions);
+}
+
+/** The promises of the shared clusters, by their options. */
+const sharedClusters = new Map();
+
+async function withCluster({ shared, topics = {}, ...options }, test) {
+  const sorted = (object) => Object.entries(object).sort();
+  const key = JSON.stringify(sorted({ ...options, settings: sorted(options.settings ?? {}) }));
+  if (shared && !sharedClusters.has(key)) sharedClusters.set(key, startCluster(options));
+  const cluster = await (shared ? sharedClusters.get(key) : startCluster(options));
+  try {
+    await createTopics(cluster, topics);
+    return await test(cluster);
+  } catch (error) {
+    console.error(await cluster.logs().catch(String));
+    throw error;
+  } finally {
+    // The next test gets a new cluster instead of one that does not recover.
+    const discard = () => {
+      sharedClusters.delete(key);
+      return cluster.stop();
+    };
+    await (shared ? cluster.recover().catch(discard) : cluster.stop());
+  }
+}
+
+module.exports = { startCluster, withCluster };

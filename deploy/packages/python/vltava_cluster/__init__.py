@@ -16,7 +16,7 @@ from importlib import metadata
 from pathlib import Path
 from typing import Any
 
-__all__ = ["Broker", "Cluster", "ClusterError"]
+__all__ = ["Broker", "Cluster", "ClusterError", "Login"]
 
 #: The garbage collector would close a cluster's input, which stops it.
 _running: set[Cluster] = set()
@@ -24,6 +24,16 @@ _running: set[Cluster] = set()
 
 class ClusterError(Exception):
     """The cluster did not start, or could not carry out a command."""
+
+
+@dataclass(frozen=True)
+class Login:
+    """The administrator of a secured cluster. Clients use SASL_SSL, and trust the PEM file `ca_file`."""
+
+    mechanism: str
+    username: str
+    password: str
+    ca_file: str
 
 
 @dataclass(frozen=True)
@@ -57,13 +67,27 @@ class Broker:
 class Cluster:
     """Starts the brokers and waits until they are ready. `stop`, or the end of this process, removes everything.
 
-    `settings` are broker properties. `timeout` limits the start and each later wait, in seconds.
+    `settings` are broker properties. `timeout` limits the start and each later wait, in seconds. `topics` maps names
+    to partition counts. `secure` requires TLS, a login and ACLs. `apply` names a file for `vltava apply`.
     """
 
-    def __init__(self, brokers: int = 3, settings: Mapping[str, object] | None = None, timeout: float = 60) -> None:
+    def __init__(
+        self,
+        brokers: int = 3,
+        settings: Mapping[str, object] | None = None,
+        timeout: float = 60,
+        *,
+        topics: Mapping[str, int] | None = None,
+        secure: bool = False,
+        apply: str | os.PathLike[str] | None = None,
+    ) -> None:
         command = [_binary(), "cluster", "--temporary", "--control", f"--brokers={brokers}"]
         command.append(f"--start-timeout={math.ceil(timeout)}")
         command.extend(_override(*setting) for setting in (settings or {}).items())
+        if secure:
+            command.append("--secure")
+        if apply:
+            command.append(f"--apply={os.fspath(apply)}")
         self._lock = threading.Lock()
         self._is_interrupted = False
         self._errors = tempfile.TemporaryFile("a+", errors="replace")
@@ -81,10 +105,15 @@ class Cluster:
             ready = self._read()
             for warning in ready["warnings"]:
                 warnings.warn(warning, stacklevel=2)
+            for topic in (topics or {}).items():
+                self.create_topic(*topic)
         except BaseException:
             self.stop()
             raise
         self.bootstrap_servers: str = ready["bootstrap_servers"]
+        #: One URL that leads to the registry of a broker that is neither killed nor paused.
+        self.single_registry_url: str | None = ready.get("single_registry_url")
+        self.login: Login | None = Login(**ready["login"]) if ready.get("login") else None
         self.brokers: list[Broker] = [
             Broker(
                 it["node_id"], it["address"], it["schema_registry_url"], it["console_url"], Path(it["log_file"]), self
@@ -97,9 +126,35 @@ class Cluster:
         """The registries of all brokers, separated by commas, as `schema.registry.url` takes them."""
         return ",".join(broker.schema_registry_url for broker in self.brokers if broker.schema_registry_url)
 
+    @property
+    def client_config(self) -> dict[str, str]:
+        """What confluent-kafka needs to connect, as the administrator if the cluster is secured."""
+        config = {"bootstrap.servers": self.bootstrap_servers}
+        if not self.login:
+            return config
+        return config | {
+            "security.protocol": "SASL_SSL",
+            "sasl.mechanism": self.login.mechanism,
+            "sasl.username": self.login.username,
+            "sasl.password": self.login.password,
+            "ssl.ca.location": self.login.ca_file,
+        }
+
+    def create_topic(self, name: str, partitions: int = 1) -> None:
+        """Creates the topic, unless it exists with this partition count."""
+        self._call("create", name, partitions)
+
     def leader(self, topic: str, partition: int = 0) -> Broker:
         """Waits until a broker that is neither killed nor paused leads the partition."""
-        return self.brokers[self._call("leader", topic, partition) - 1]
+        return self.brokers[int(self._call("leader", topic, partition)["node_id"]) - 1]
+
+    def recover(self) -> None:
+        """Brings back all killed and paused brokers, and waits until their replicas are in sync."""
+        self._call("recover")
+
+    def logs(self) -> str:
+        """The end of each broker's log."""
+        return str(self._call("logs")["logs"])
 
     def stop(self) -> None:
         """Ends the brokers and removes their data."""
@@ -117,7 +172,7 @@ class Cluster:
     def __exit__(self, *_: object) -> None:
         self.stop()
 
-    def _call(self, *words: object) -> int:
+    def _call(self, *words: object) -> Any:
         line = " ".join(map(str, words)).replace("\n", " ")
         with self._lock:
             if self._errors.closed or not self._process.stdin:
@@ -132,7 +187,7 @@ class Cluster:
             self._is_interrupted = False
         if "error" in reply:
             raise ClusterError(reply["error"])
-        return int(reply["node_id"])
+        return reply
 
     def _read(self) -> Any:
         if self._process.stdout and (line := self._process.stdout.readline()):

@@ -1,0 +1,3 @@
+module vltava-cluster
+
+go 1.21

@@ -1,0 +1,43 @@
+// Run in order. The last test fails on purpose.
+import assert from "node:assert/strict";
+import { Agent } from "node:https";
+import test from "node:test";
+import { SchemaRegistry } from "@kafkajs/confluent-schema-registry";
+import { Kafka } from "kafkajs";
+import { withCluster } from "vltava-cluster";
+
+const options = { shared: true, secure: true, apply: "cluster.yaml" };
+let seen;
+
+test("the single registry URL survives a kill", () =>
+  withCluster({ ...options, topics: { orders: 2 } }, async (cluster) => {
+    seen = cluster;
+    const connect = () =>
+      new SchemaRegistry({
+        host: cluster.singleRegistryUrl,
+        auth: { username: cluster.login.username, password: cluster.login.password },
+        agent: new Agent(cluster.clientConfig.ssl),
+      });
+    const writer = connect();
+    const { id } = await writer.register({ type: "AVRO", schema: '{"type":"string"}' }, { subject: "orders-value" });
+    const encoded = await writer.encode(id, "order");
+    await cluster.brokers[0].kill();
+    assert.equal(await connect().decode(encoded), "order");
+  }));
+
+test("the next test gets the recovered cluster", () =>
+  withCluster({ ...options, topics: { payments: 3 } }, async (cluster) => {
+    assert.equal(cluster, seen);
+    assert.equal((await cluster.logs()).match(/\(running\) ---/g).length, 3);
+    const admin = new Kafka(cluster.clientConfig).admin();
+    const { topics } = await admin.fetchTopicMetadata({ topics: ["orders", "payments", "applied"] });
+    await admin.disconnect();
+    const counts = Object.fromEntries(topics.map((topic) => [topic.name, topic.partitions.length]));
+    assert.deepEqual(counts, { orders: 2, payments: 3, applied: 4 });
+  }));
+
+test("fails on purpose", () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    await cluster.brokers[0].kill();
+    assert.fail("on purpose");
+  }));
