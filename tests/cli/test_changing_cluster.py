@@ -127,7 +127,7 @@ def test_the_controller_completes_the_drain_of_a_killed_command(shell, cluster):
         process.kill()
     (move,) = status(shell)["running"]
     assert [move[name] for name in ("partition", "from", "to", "reason")] == [partition, [1], [2], "drain"]
-    assert re.search(rf"^t +{partition} +1 +2 +drain +.* of .*MiB", shell.run("balancer status").stdout, re.MULTILINE)
+    assert re.search(rf"^t +{partition} +1 +2 +drain +.*B +.*MiB", shell.run("balancer status").stdout, re.MULTILINE)
     shell.run(f"configs unset broker 1 {THROTTLE}")
     wait_for("the drain", lambda: replicas(cluster) == [[2], [2]])
     assert_clean(shell, drained=[1])

@@ -184,11 +184,11 @@ def test_mistakes_get_advice(readers, line, code, advice):
     assert advice in readers.ours(f"plain {line}", code=code)
 
 
-@pytest.mark.parametrize("line", [
-    "consume plain --from", "consume plain --until", "groups reset g --topic plain --to",
-    "streams reset g --input-topic plain --to",
+@pytest.mark.parametrize(("line", "code"), [
+    ("consume plain --from", 0), ("consume plain --until", 0), ("groups reset g --topic plain --to", 1),
+    ("streams reset g --input-topic plain --to", 1),
 ])
-def test_a_timestamp_in_the_place_of_an_offset_gets_a_warning(readers, line):
+def test_a_timestamp_in_the_place_of_an_offset_gets_advice(readers, line, code):
     shell = Shell(readers.bootstrap)
-    assert f"a Unix time is written @{START}" in shell.run(f"{line} {START}").stderr
+    assert "a Unix time is written @1738315800000" in shell.run(f"{line} 1738315800000", code).stderr
     assert "warning" not in shell.run(f"{line} 50").stderr

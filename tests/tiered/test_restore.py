@@ -222,7 +222,7 @@ def test_mistakes_are_named_and_change_nothing(start, files):
         "--topics events,typo": "matches typo",
         "--from elsewhere": directory,
         "--replication-factor 2": "Start more brokers",
-        "--config retention.ms=soon": "retention.ms",
+        "--config retention.ms=-5": "retention.ms",
         "--config remote.storage.enable=false": "needs remote.storage.enable=true",
     }.items():
         assert message in restore(second, *arguments.split(), code=1)[1]
