@@ -65,7 +65,7 @@ impl Service {
         connection: &mut Connection,
         message: &(impl Serialize + Sync),
     ) -> Result<T, Failure> {
-        self.decode(&connection.call(VERSION, &self.request(message)).await?.unknown_tagged_fields)?
+        self.decode(&connection.call_negotiated(VERSION, &self.request(message)).await?.unknown_tagged_fields)?
     }
 
     /// The request that carries a message.

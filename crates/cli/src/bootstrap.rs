@@ -76,7 +76,9 @@ impl Target {
     pub fn explain(&self, error: &ClientError) -> String {
         let advice = match error {
             ClientError::Authentication(cause) => return format!("cannot authenticate to {}: {cause}", self.bootstrap),
-            _ if error.is_http_port() => return format!("no broker answered at {}: {error}", self.bootstrap),
+            _ if error.is_http_port() || error.is_unsupported() => {
+                return format!("no broker answered at {}: {error}", self.bootstrap);
+            }
             // Brokers close the connection of a client that skips the login.
             ClientError::Closed if !self.security.protocol().uses_sasl() => {
                 "use a broker's listener, not a controller's; if the listener needs TLS or SASL, give the client's settings with --command-config"

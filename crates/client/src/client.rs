@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use vltava_host::task::Boxed;
 use vltava_protocol::batch::{self, Record};
 use vltava_protocol::make;
 use vltava_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -20,6 +21,7 @@ use vltava_protocol::messages::{
 use vltava_types::{HostPort, Offset, ProducerEpoch, ProducerId};
 
 use crate::error::check;
+use crate::versions::needs_controller;
 use crate::{ClientError, Connection, MAX_UNCOMPRESSED_BYTES, Options, Security};
 use selection::Selection;
 
@@ -44,6 +46,8 @@ pub struct Client {
     /// isolated broker still responds, but with stale metadata.
     rotation: usize,
     selection: Selection,
+    /// As of the latest connection that was used.
+    has_zookeeper: bool,
 }
 
 /// The offsets that the leader returned for a batch.
@@ -83,12 +87,13 @@ impl Client {
             connections: BTreeMap::new(),
             rotation: 0,
             selection: Selection::default(),
+            has_zookeeper: false,
         }
     }
 
     pub(crate) fn fork(&self) -> Self {
         let client = Self::with_security(&self.bootstrap.join(","), self.options.clone(), self.security.clone());
-        Self { brokers: self.brokers.clone(), rotation: self.rotation, ..client }
+        Self { brokers: self.brokers.clone(), rotation: self.rotation, has_zookeeper: self.has_zookeeper, ..client }
     }
 
     /// Requests the metadata of `topics` (all if `None`) from any broker, and caches the leaders and addresses.
@@ -125,38 +130,53 @@ impl Client {
         &self.bootstrap
     }
 
-    /// Sends a request to any broker. Tries the known brokers one after another, then the bootstrap addresses.
+    /// Sends a request to any broker. Tries the known brokers one after another, then the bootstrap addresses. In a
+    /// cluster with ZooKeeper, a request that only the controller serves goes there.
+    ///
+    /// `version` is negotiated as by [`Connection::call_negotiated`].
     pub async fn call_any<R: RequestResponsePair>(
         &mut self,
         version: i16,
         request: &R,
     ) -> Result<R::Response, ClientError> {
+        if self.has_zookeeper && needs_controller(R::API_KEY.value()) {
+            let controller = self.find_controller().await?;
+            return self.call_broker(controller, version, request).await;
+        }
         let mut last_error = ClientError::NoBroker;
         if let Some(mut connection) = self.selection.connection.take() {
-            match connection.call(version, request).await {
-                Ok(response) => {
+            match connection.call_negotiated(version, request).await {
+                Err(error) if !error.is_unsupported() => last_error = self.note_failure(error)?,
+                outcome => {
                     self.selection.connection = Some(connection);
-                    return Ok(response);
+                    return outcome;
                 }
-                Err(error) => last_error = self.note_failure(error)?,
             }
         }
         for broker in self.rotated(self.brokers.keys().copied()) {
             match self.call_broker(broker, version, request).await {
-                Ok(response) => return Ok(response),
-                Err(error) => last_error = self.note_failure(error)?,
+                Err(error) if !error.is_unsupported() => last_error = self.note_failure(error)?,
+                outcome => return outcome,
             }
         }
+        // An unsupported request does not end this search, because an address may be a controller's.
         for address in self.rotated(self.bootstrap.iter().cloned()) {
             match self.connect(&address).await {
-                Ok(mut connection) => match connection.call(version, request).await {
-                    Ok(response) => return Ok(response),
-                    Err(error) => last_error = self.note_failure(error)?,
+                Ok(mut connection) => match connection.call_negotiated(version, request).await {
+                    Ok(response) => {
+                        self.has_zookeeper = connection.has_zookeeper();
+                        return Ok(response);
+                    }
+                    Err(error) => last_error = self.note_failure(error)?.after(last_error),
                 },
                 Err(error) => last_error = self.note_failure(error)?,
             }
         }
         Err(last_error)
+    }
+
+    fn find_controller(&mut self) -> Boxed<'_, Result<i32, ClientError>> {
+        Box::pin(async move { Ok(self.metadata(Some(&[]), false).await?.controller_id) })
     }
 
     /// Advances to the next broker. Returns `Err` for an authentication failure, which ends the search.
@@ -179,6 +199,8 @@ impl Client {
     }
 
     /// Sends a request to this broker. A failed connection is dropped, and the next request opens a new one.
+    ///
+    /// `version` is negotiated as by [`Connection::call_negotiated`].
     pub async fn call_broker<R: RequestResponsePair>(
         &mut self,
         broker: i32,
@@ -194,9 +216,12 @@ impl Client {
                 self.connect(address).await?
             }
         };
-        let response = connection.call(version, request).await?;
-        self.connections.insert(broker, connection);
-        Ok(response)
+        let outcome = connection.call_negotiated(version, request).await;
+        if outcome.as_ref().err().is_none_or(ClientError::is_unsupported) {
+            self.has_zookeeper = connection.has_zookeeper();
+            self.connections.insert(broker, connection);
+        }
+        outcome
     }
 
     /// Returns the cached leader of a partition. Requests metadata if none is cached.

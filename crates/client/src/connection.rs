@@ -1,20 +1,25 @@
 //! One connection to one broker.
 
 mod login;
+mod older;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 use vltava_host::net;
+use vltava_host::task::Boxed;
 use vltava_protocol::messages::{
-    ApiVersion, DecodeError, DecodeLimits, Decoder, KafkaDecode as _, OutboundFrameLimits, RequestResponsePair,
-    ResponseHeader, StrBytes, encode_request, response_header_version_for,
+    ApiVersion, ApiVersionsRequest, DecodeError, DecodeLimits, Decoder, KafkaDecode as _, OutboundFrameLimits,
+    RequestResponsePair, ResponseHeader, StrBytes, encode_request, response_header_version_for,
 };
+use vltava_protocol::versions::ApiKey;
 use vltava_security::sasl;
 use vltava_security::tls::CertificateInfo;
 use vltava_types::HostPort;
 
+use crate::error::check;
 use crate::transport::Transport;
+use crate::versions::{Versions, is_translated};
 use crate::{ClientError, Options, Security};
 
 /// Matches a response to its request.
@@ -30,6 +35,8 @@ pub struct Connection {
     /// When the next SASL login is due, and its configuration.
     next_login: Option<(Instant, sasl::ClientConfig)>,
     waits_for_slow_responses: bool,
+    /// Requested on first use.
+    versions: Option<Versions>,
 }
 
 const LENGTH_BYTES: usize = 4;
@@ -66,6 +73,7 @@ impl Connection {
             next_correlation_id: 0,
             next_login,
             waits_for_slow_responses: false,
+            versions: None,
         };
         connection.log_in_if_due().await?;
         Ok(connection)
@@ -81,11 +89,55 @@ impl Connection {
             next_correlation_id: 0,
             next_login: None,
             waits_for_slow_responses: false,
+            versions: None,
         }
     }
 
-    /// Sends a request in `version` and waits for its response. Re-authenticates first if the session is about to
-    /// expire.
+    /// Sends a request that is written for version `newest`, in an older version if the broker needs that and the
+    /// meaning is the same. The response has defaults for the fields that the older version lacks.
+    pub async fn call_negotiated<R: RequestResponsePair>(
+        &mut self,
+        newest: i16,
+        request: &R,
+    ) -> Result<R::Response, ClientError> {
+        let version = self.versions().await?.select(newest, request)?;
+        if let Some(api) = ApiKey::from_code(R::API_KEY.value()).filter(|api| is_translated(*api, newest, version)) {
+            let newest = ApiVersion::new(newest);
+            let response = older::call(self, api, newest, request.encode_to_bytes(newest)?).await?;
+            return Ok(R::Response::decode_from_bytes(response, newest, decode_limits(&self.options))?);
+        }
+        self.log_in_if_due().await?;
+        self.exchange(version, request).await
+    }
+
+    /// Whether the broker has this version of an API, or a newer one.
+    pub async fn supports(&mut self, api: ApiKey, version: i16) -> Result<bool, ClientError> {
+        Ok(self.versions().await?.reach(api, version))
+    }
+
+    /// The caller must have no request in flight.
+    pub(crate) fn versions(&mut self) -> Boxed<'_, Result<&Versions, ClientError>> {
+        Box::pin(async move {
+            let versions = match self.versions.take() {
+                Some(known) => known,
+                None => {
+                    // Every broker answers version 0.
+                    let response = self.call(0, &ApiVersionsRequest::default()).await?;
+                    check(response.error_code)?;
+                    Versions::new(&response)
+                }
+            };
+            Ok(&*self.versions.insert(versions))
+        })
+    }
+
+    /// `false` before the first negotiated request.
+    pub(crate) fn has_zookeeper(&self) -> bool {
+        self.versions.as_ref().is_some_and(Versions::has_zookeeper)
+    }
+
+    /// Sends a request in exactly `version` and waits for its response. Re-authenticates first if the session is about
+    /// to expire.
     pub async fn call<R: RequestResponsePair>(
         &mut self,
         version: i16,
@@ -218,10 +270,7 @@ pub(crate) fn decode_response<R: RequestResponsePair>(
     options: &Options,
 ) -> Result<R::Response, ClientError> {
     let version = ApiVersion::new(version);
-    let mut limits = DecodeLimits::default();
-    limits.max_frame_bytes = options.max_frame_bytes;
-    limits.max_bytes_bytes = options.max_frame_bytes;
-    let mut decoder = Decoder::new(frame, limits)?;
+    let mut decoder = Decoder::new(frame, decode_limits(options))?;
     let header_version = ApiVersion::new(response_header_version_for::<R>(version)?);
     let found = ResponseHeader::decode(&mut decoder, header_version)?.correlation_id;
     if found != correlation_id.0 {
@@ -232,4 +281,11 @@ pub(crate) fn decode_response<R: RequestResponsePair>(
         0 => Ok(response),
         remaining => Err(DecodeError::TrailingBytes { remaining }.into()),
     }
+}
+
+fn decode_limits(options: &Options) -> DecodeLimits {
+    let mut limits = DecodeLimits::default();
+    limits.max_frame_bytes = options.max_frame_bytes;
+    limits.max_bytes_bytes = options.max_frame_bytes;
+    limits
 }

@@ -25,7 +25,8 @@ pub enum ClientError {
     AnswerTooLarge { length: usize, limit: usize },
     #[error("response has correlation id {found}, expected {expected}")]
     WrongCorrelation { expected: i32, found: i32 },
-    #[error("request cannot be encoded: {0}")]
+    /// Also a request that the broker is too old for: see [`ClientError::is_unsupported`].
+    #[error("{}", describe_encoding(.0))]
     Encode(#[from] EncodeError),
     #[error("malformed response: {0}")]
     Decode(#[from] DecodeError),
@@ -53,7 +54,30 @@ fn describe_length(length: usize, limit: usize) -> String {
     format!("response of {length} bytes exceeds the limit of {limit}")
 }
 
+fn describe_encoding(error: &EncodeError) -> String {
+    match error {
+        EncodeError::FieldNotRepresentable { message, field, .. } => {
+            format!("the broker does not support {field} ({message})")
+        }
+        other => format!("request cannot be encoded: {other}"),
+    }
+}
+
 impl ClientError {
+    /// Whether the broker has no version of the request that can express it. The request was not sent, and the
+    /// connection remains usable.
+    #[must_use]
+    pub const fn is_unsupported(&self) -> bool {
+        matches!(self, Self::Encode(EncodeError::FieldNotRepresentable { .. }))
+    }
+
+    /// The error to report after two addresses have failed. One that lacks the request may be a controller's, so it does
+    /// not end the wait for a broker at the other.
+    pub(crate) fn after(self, earlier: Self) -> Self {
+        let may_recover = earlier.is_retriable() && !matches!(earlier, Self::NoBroker);
+        if self.is_unsupported() && may_recover { earlier } else { self }
+    }
+
     /// Whether an HTTP server answered in place of a broker.
     #[must_use]
     pub const fn is_http_port(&self) -> bool {

@@ -8,6 +8,9 @@
 //!   of [`ClientError::is_retriable`].
 //! - [`Connection`] is one socket, with typed requests, correlation ids, frame size limits and timeouts.
 //!
+//! Brokers from Kafka 2.8 on are supported. A request that needs a newer broker fails at once, and
+//! [`ClientError::is_unsupported`] holds.
+//!
 //! Each `from_settings` constructor also reads the TLS and SASL settings. The `with_security` constructors take them as
 //! a [`Security`].
 
@@ -26,6 +29,7 @@ pub mod share;
 #[cfg(test)]
 mod tests;
 mod transport;
+mod versions;
 mod view;
 mod warning;
 

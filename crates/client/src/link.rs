@@ -17,13 +17,21 @@ use vltava_host::task;
 use vltava_protocol::messages::RequestResponsePair;
 
 use crate::connection::{CorrelationId, decode_response, encode_frame};
+use crate::versions::Versions;
 use crate::{ClientError, Connection, Options, Security};
 
 /// Limits the requests that are submitted but not yet sent. It is only a safeguard: callers keep fewer in flight.
 const QUEUED_REQUESTS: usize = 64;
 
+/// A request that a link can keep until it knows the broker's versions.
+pub(crate) trait Queued: RequestResponsePair + Clone + Send + 'static {}
+
+impl<R: RequestResponsePair + Clone + Send + 'static> Queued for R {}
+
 pub(crate) struct Link {
     requests: mpsc::Sender<Request>,
+    /// Dropping it ends the wait for the broker's versions.
+    _open: oneshot::Sender<()>,
     options: Options,
     next_correlation_id: i32,
     throttle: Throttle,
@@ -44,15 +52,26 @@ impl Throttle {
     }
 }
 
+/// A frame and its version.
+type Versioned = Result<(i16, Bytes), ClientError>;
+
+type Encode = Box<dyn FnOnce(&Versions, &Options) -> Versioned + Send>;
+
 struct Request {
-    frame: Bytes,
+    encode: Encode,
+    deadline: Instant,
+    reply: Reply,
+}
+
+struct InFlight {
+    version: i16,
     deadline: Instant,
     reply: Reply,
 }
 
 /// The channel on which the submitter of a request waits.
 enum Reply {
-    Response(oneshot::Sender<Result<Bytes, ClientError>>),
+    Response(oneshot::Sender<Versioned>),
     /// The broker sends no response (Produce with acks=0), so the link reports only that it sent the request.
     Sent(oneshot::Sender<Result<(), ClientError>>),
 }
@@ -69,8 +88,7 @@ impl Reply {
 
 /// The future response to a submitted request.
 pub(crate) struct PendingResponse<R> {
-    frame: oneshot::Receiver<Result<Bytes, ClientError>>,
-    version: i16,
+    frame: oneshot::Receiver<Versioned>,
     correlation_id: CorrelationId,
     options: Options,
     throttle: Throttle,
@@ -79,8 +97,8 @@ pub(crate) struct PendingResponse<R> {
 
 impl<R: RequestResponsePair> PendingResponse<R> {
     pub(crate) async fn receive(self) -> Result<R::Response, ClientError> {
-        let frame = self.frame.await.unwrap_or(Err(ClientError::Closed))?;
-        decode_response::<R>(frame, self.version, self.correlation_id, &self.options)
+        let (version, frame) = self.frame.await.unwrap_or(Err(ClientError::Closed))?;
+        decode_response::<R>(frame, version, self.correlation_id, &self.options)
     }
 
     /// As [`PendingResponse::receive`]. The link then sends nothing for the response's `throttle_time_ms`.
@@ -102,8 +120,9 @@ impl Link {
     pub(crate) fn open(address: String, options: Options, security: Security) -> Self {
         let (requests, queue) = mpsc::channel(QUEUED_REQUESTS);
         let throttle = Throttle::default();
-        task::spawn(serve(address, options.clone(), security, throttle.clone(), queue));
-        Self { requests, options, next_correlation_id: 0, throttle }
+        let (open, dropped) = oneshot::channel();
+        task::spawn(serve(address, options.clone(), security, throttle.clone(), queue, dropped));
+        Self { requests, _open: open, options, next_correlation_id: 0, throttle }
     }
 
     /// Whether the socket has failed.
@@ -111,33 +130,30 @@ impl Link {
         self.requests.is_closed()
     }
 
-    pub(crate) fn submit<R: RequestResponsePair>(
+    /// Queues a request that is written for version `newest`. See [`crate::versions`].
+    pub(crate) fn submit<R: Queued>(
         &mut self,
-        version: i16,
+        newest: i16,
         request: &R,
         deadline: Instant,
     ) -> Result<PendingResponse<R>, ClientError> {
         let correlation_id = self.take_correlation_id();
         let (sender, frame) = oneshot::channel();
-        self.enqueue(
-            encode_frame(request, version, correlation_id, &self.options)?,
-            deadline,
-            Reply::Response(sender),
-        )?;
+        self.enqueue(encoder(newest, request, correlation_id), deadline, Reply::Response(sender))?;
         let (options, throttle) = (self.options.clone(), self.throttle.clone());
-        Ok(PendingResponse { frame, version, correlation_id, options, throttle, request: PhantomData })
+        Ok(PendingResponse { frame, correlation_id, options, throttle, request: PhantomData })
     }
 
     /// Submits a request that has no response. The receiver completes when the request is sent or the socket fails.
-    pub(crate) fn submit_one_way<R: RequestResponsePair>(
+    pub(crate) fn submit_one_way<R: Queued>(
         &mut self,
-        version: i16,
+        newest: i16,
         request: &R,
         deadline: Instant,
     ) -> Result<oneshot::Receiver<Result<(), ClientError>>, ClientError> {
         let correlation_id = self.take_correlation_id();
         let (sent, receiver) = oneshot::channel();
-        self.enqueue(encode_frame(request, version, correlation_id, &self.options)?, deadline, Reply::Sent(sent))?;
+        self.enqueue(encoder(newest, request, correlation_id), deadline, Reply::Sent(sent))?;
         Ok(receiver)
     }
 
@@ -147,12 +163,20 @@ impl Link {
         taken
     }
 
-    fn enqueue(&self, frame: Bytes, deadline: Instant, reply: Reply) -> Result<(), ClientError> {
-        self.requests.try_send(Request { frame, deadline, reply }).map_err(|error| match error {
+    fn enqueue(&self, encode: Encode, deadline: Instant, reply: Reply) -> Result<(), ClientError> {
+        self.requests.try_send(Request { encode, deadline, reply }).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => ClientError::Busy,
             mpsc::error::TrySendError::Closed(_) => ClientError::Closed,
         })
     }
+}
+
+fn encoder<R: Queued>(newest: i16, request: &R, correlation_id: CorrelationId) -> Encode {
+    let request = request.clone();
+    Box::new(move |versions: &Versions, options: &Options| {
+        let version = versions.select(newest, &request)?;
+        Ok((version, encode_frame(&request, version, correlation_id, options)?))
+    })
 }
 
 async fn serve(
@@ -161,21 +185,40 @@ async fn serve(
     security: Security,
     throttle: Throttle,
     mut requests: mpsc::Receiver<Request>,
+    dropped: oneshot::Receiver<()>,
 ) {
     let mut in_flight = VecDeque::new();
     let mut next = None;
-    let timeout = options.timeout;
-    let error = match Connection::connect_with_security(&address, options, &security).await {
-        Ok(connection) => exchange(connection, &throttle, timeout, &mut requests, &mut next, &mut in_flight).await,
+    let error = match Connection::connect_with_security(&address, options.clone(), &security).await {
+        Ok(mut connection) => match negotiate(&mut connection, &mut requests, &mut next, dropped).await {
+            Ok(versions) => {
+                exchange(connection, &versions, &options, &throttle, &mut requests, &mut next, &mut in_flight).await
+            }
+            Err(error) => error,
+        },
         Err(error) => error,
     };
     requests.close();
-    in_flight.extend(next);
-    while let Ok(request) = requests.try_recv() {
-        in_flight.push_back(request);
+    let queued = next.into_iter().chain(std::iter::from_fn(|| requests.try_recv().ok()));
+    for reply in in_flight.into_iter().map(|sent| sent.reply).chain(queued.map(|request| request.reply)) {
+        reply.fail(&error);
     }
-    for request in in_flight {
-        request.reply.fail(&error);
+}
+
+/// Asks for the broker's versions, within the deadline of the first request, which becomes `next`.
+async fn negotiate(
+    connection: &mut Connection,
+    requests: &mut mpsc::Receiver<Request>,
+    next: &mut Option<Request>,
+    dropped: oneshot::Receiver<()>,
+) -> Result<Versions, ClientError> {
+    *next = requests.recv().await;
+    let deadline = next.as_ref().ok_or(ClientError::Closed)?.deadline;
+    tokio::select! {
+        biased;
+        versions = connection.versions() => versions.cloned(),
+        () = tokio::time::sleep_until(deadline) => Err(ClientError::TimedOut),
+        _ = dropped => Err(ClientError::Closed),
     }
 }
 
@@ -184,27 +227,31 @@ async fn serve(
 /// The `next` request waits while the link is throttled. If a login is due, it also waits for all earlier responses.
 async fn exchange(
     mut connection: Connection,
+    versions: &Versions,
+    options: &Options,
     throttle: &Throttle,
-    timeout: Duration,
     requests: &mut mpsc::Receiver<Request>,
     next: &mut Option<Request>,
-    in_flight: &mut VecDeque<Request>,
+    in_flight: &mut VecDeque<InFlight>,
 ) -> ClientError {
     loop {
         let paused_until = throttle.end().filter(|end| Instant::now() < *end);
         let may_send = paused_until.is_none() && (in_flight.is_empty() || !connection.is_login_due());
-        if may_send && let Err(error) = send(&mut connection, next, in_flight).await {
+        if may_send && let Err(error) = send(&mut connection, versions, options, next, in_flight).await {
             return error;
         }
         // Throttle time does not count against a request's timeout.
-        let deadline =
-            |request: &Request| throttle.end().map_or(request.deadline, |end| request.deadline.max(end + timeout));
+        let deadline = |request: &InFlight| {
+            throttle.end().map_or(request.deadline, |end| request.deadline.max(end + options.timeout))
+        };
         let oldest_deadline = in_flight.front().map(deadline);
         tokio::select! {
             biased;
             // Read even with no request in flight, to notice a closed socket before the next request.
             frame = connection.next_frame() => match (frame, in_flight.pop_front()) {
-                (Ok(frame), Some(Request { reply: Reply::Response(sender), .. })) => { let _ = sender.send(Ok(frame)); }
+                (Ok(frame), Some(InFlight { version, reply: Reply::Response(sender), .. })) => {
+                    let _ = sender.send(Ok((version, frame)));
+                }
                 (Ok(_), _) => return ClientError::Incomplete,
                 (Err(error), request) => {
                     if let Some(request) = request {
@@ -227,22 +274,31 @@ async fn exchange(
     }
 }
 
-/// Sends the `next` request, which stays in place if that fails.
+/// Sends the `next` request. One that cannot be encoded for this broker fails alone.
 async fn send(
     connection: &mut Connection,
+    versions: &Versions,
+    options: &Options,
     next: &mut Option<Request>,
-    in_flight: &mut VecDeque<Request>,
+    in_flight: &mut VecDeque<InFlight>,
 ) -> Result<(), ClientError> {
-    let Some(request) = next else { return Ok(()) };
-    if in_flight.is_empty() {
+    if next.is_some() && in_flight.is_empty() {
         connection.log_in_if_due().await?;
     }
-    connection.send_bytes(&request.frame).await?;
-    match next.take() {
-        Some(Request { reply: Reply::Sent(sent), .. }) => drop(sent.send(Ok(()))),
-        request => in_flight.extend(request),
+    let Some(Request { encode, deadline, reply }) = next.take() else { return Ok(()) };
+    let (version, frame) = match encode(versions, options) {
+        Ok(encoded) => encoded,
+        Err(error) => {
+            reply.fail(&error);
+            return Ok(());
+        }
+    };
+    let written = connection.send_bytes(&frame).await;
+    match reply {
+        Reply::Sent(sent) if written.is_ok() => drop(sent.send(Ok(()))),
+        reply => in_flight.push_back(InFlight { version, deadline, reply }),
     }
-    Ok(())
+    written
 }
 
 /// Copies the error for each outstanding request, because [`ClientError`] is not `Clone`.
@@ -253,6 +309,7 @@ fn copy_error(error: &ClientError) -> ClientError {
         ClientError::Authentication(cause) => ClientError::Authentication(cause.clone()),
         ClientError::BadAddress(address) => ClientError::BadAddress(address.clone()),
         ClientError::AnswerTooLarge { length, limit } => ClientError::AnswerTooLarge { length: *length, limit: *limit },
+        ClientError::Encode(error) => ClientError::Encode(error.clone()),
         _ => ClientError::Closed,
     }
 }

@@ -11,11 +11,11 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use vltava_protocol::make;
 use vltava_protocol::messages::metadata_request::MetadataRequestTopic;
-use vltava_protocol::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse, RequestResponsePair};
+use vltava_protocol::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse};
 use vltava_types::HostPort;
 
 use crate::error::check;
-use crate::link::{Link, PendingResponse};
+use crate::link::{Link, PendingResponse, Queued};
 use crate::{ClientError, Options, Security};
 
 /// The newest version that identifies topics by name.
@@ -80,7 +80,7 @@ impl Network {
     }
 
     /// Queues a request for this broker. The caller awaits the response separately, so requests are sent in call order.
-    pub(crate) fn submit<R: RequestResponsePair>(
+    pub(crate) fn submit<R: Queued>(
         &self,
         broker: i32,
         purpose: Purpose,
@@ -92,7 +92,7 @@ impl Network {
     }
 
     /// Submits a request that has no response. The receiver completes when the request is sent.
-    pub(crate) fn submit_one_way<R: RequestResponsePair>(
+    pub(crate) fn submit_one_way<R: Queued>(
         &self,
         broker: i32,
         version: i16,
@@ -103,7 +103,7 @@ impl Network {
     }
 
     /// Sends a request to this broker and waits for the response.
-    pub(crate) async fn call<R: RequestResponsePair>(
+    pub(crate) async fn call<R: Queued>(
         &self,
         broker: i32,
         purpose: Purpose,
@@ -115,11 +115,7 @@ impl Network {
 
     /// Sends a request to any broker. Tries the known brokers one after another, then the bootstrap addresses. A slow
     /// broker may be isolated or stopped, so the request also goes to the next one while the first attempt continues.
-    pub(crate) async fn call_any<R: RequestResponsePair>(
-        &self,
-        version: i16,
-        request: &R,
-    ) -> Result<R::Response, ClientError> {
+    pub(crate) async fn call_any<R: Queued>(&self, version: i16, request: &R) -> Result<R::Response, ClientError> {
         let mut last_error = ClientError::NoBroker;
         let mut http_ports = 0;
         let mut attempts = FuturesUnordered::new();
@@ -135,7 +131,7 @@ impl Network {
                     Ok(Some(Err(error @ ClientError::Authentication(_)))) => return Err(self.rotate_after(error)),
                     Ok(Some(Err(error))) => {
                         http_ports += usize::from(error.is_http_port());
-                        last_error = error;
+                        last_error = error.after(last_error);
                     }
                     Ok(None) | Err(_) => break,
                 }
@@ -148,7 +144,7 @@ impl Network {
                 Err(error @ ClientError::Authentication(_)) => return Err(error),
                 Err(error) => {
                     http_ports += usize::from(error.is_http_port());
-                    last_error = error;
+                    last_error = error.after(last_error);
                 }
             }
         }

@@ -1,5 +1,7 @@
 //! A link against a scripted broker. `tests/security` covers logins and TLS with real brokers.
 
+mod old_kafka;
+
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -55,6 +57,17 @@ impl Broker {
         self.answer(&header, response).await;
     }
 
+    async fn serve_versions(&mut self) {
+        self.serve("ApiVersions", &old_kafka::versions()).await;
+    }
+
+    /// The session has expired by the time that the client learns its lifetime.
+    async fn serve_short_login(&mut self) {
+        self.serve("SaslHandshake", &SaslHandshakeResponse::default()).await;
+        sleep(PAUSE / 10).await;
+        self.serve("SaslAuthenticate", &make!(SaslAuthenticateResponse { session_lifetime_ms: 1 })).await;
+    }
+
     async fn serve_login(&mut self, outcome: SaslAuthenticateResponse) {
         self.serve("SaslHandshake", &SaslHandshakeResponse::default()).await;
         self.serve("SaslAuthenticate", &outcome).await;
@@ -69,6 +82,7 @@ fn submit(link: &mut Link, timeout: Duration) -> PendingResponse<HeartbeatReques
 async fn a_throttled_link_pauses_and_its_requests_do_not_time_out_meanwhile() {
     let (mut broker, mut link) = Broker::with_link(&[]).await;
     let first = submit(&mut link, LONG);
+    broker.serve_versions().await;
     broker.serve("Heartbeat", &make!(HeartbeatResponse { throttle_time_ms: crate::wire_millis(PAUSE) })).await;
     let throttled_at = Instant::now();
     first.receive_throttled(|response| response.throttle_time_ms).await.unwrap();
@@ -85,11 +99,11 @@ async fn a_throttled_link_pauses_and_its_requests_do_not_time_out_meanwhile() {
 async fn an_expiring_session_is_renewed_once_earlier_requests_are_answered() {
     let (mut broker, mut link) = Broker::with_link(PLAIN_LOGIN).await;
     let first = submit(&mut link, LONG);
-    // The first login is due again at once, the second only after the first request was sent.
-    broker.serve("SaslHandshake", &SaslHandshakeResponse::default()).await;
-    sleep(PAUSE / 10).await;
-    broker.serve("SaslAuthenticate", &make!(SaslAuthenticateResponse { session_lifetime_ms: 1 })).await;
-    broker.serve_login(make!(SaslAuthenticateResponse { session_lifetime_ms: 1 })).await;
+    // Each login is due again at once.
+    broker.serve_short_login().await;
+    broker.serve_short_login().await;
+    broker.serve_versions().await;
+    broker.serve_short_login().await;
     let unanswered = broker.expect("Heartbeat").await;
     sleep(PAUSE / 10).await;
 
@@ -103,6 +117,19 @@ async fn an_expiring_session_is_renewed_once_earlier_requests_are_answered() {
     broker.serve_login(SaslAuthenticateResponse::default()).await;
     broker.serve("Heartbeat", &HeartbeatResponse::default()).await;
     second.receive().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_broker_that_withholds_its_versions_delays_no_failure() {
+    let (_broker, mut link) = Broker::with_link(&[]).await;
+    let late = timeout(LONG / 3, submit(&mut link, PAUSE / 10).receive()).await;
+    assert!(matches!(late, Ok(Err(ClientError::TimedOut))));
+
+    let (mut broker, mut link) = Broker::with_link(&[]).await;
+    let abandoned = submit(&mut link, LONG);
+    broker.expect("ApiVersions").await;
+    drop(link);
+    assert!(matches!(abandoned.receive().await, Err(ClientError::Closed)));
 }
 
 #[tokio::test]

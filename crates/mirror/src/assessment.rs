@@ -177,7 +177,7 @@ impl Assessor<'_> {
     async fn delegation_tokens(&mut self) -> Result<(), Failure> {
         if self.source.supports(None, ApiKey::DescribeDelegationToken, 1).await? {
             let tokens =
-                self.source.call(None, 1..=3, &make!(DescribeDelegationTokenRequest { owners: None })).await?.tokens;
+                self.source.call(None, 3, &make!(DescribeDelegationTokenRequest { owners: None })).await?.tokens;
             if !tokens.is_empty() {
                 self.add(false, "API", "delegation tokens", format!("{} in use; Vltava has none", tokens.len()));
             }
@@ -215,8 +215,7 @@ impl Assessor<'_> {
     async fn space(&mut self, selection: &Selection) -> Result<(), Failure> {
         let mut sizes: BTreeMap<String, BTreeMap<i32, i64>> = BTreeMap::new();
         for broker in self.source.broker_ids() {
-            let response =
-                self.source.call(Some(broker), 1..=4, &make!(DescribeLogDirsRequest { topics: None })).await?;
+            let response = self.source.call(Some(broker), 4, &make!(DescribeLogDirsRequest { topics: None })).await?;
             if response.results.is_empty() {
                 return Err(Failure::new("the mirror's user on the source needs Describe on the cluster"));
             }

@@ -1,11 +1,10 @@
-//! A client of the source. It negotiates versions, so that it works with Kafka from 2.8 on, and sends each request once.
+//! A client of the source. It works with Kafka from 2.8 on, and sends each request once.
 
 pub mod groups;
 pub mod partitions;
 pub mod settings;
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +15,7 @@ use vltava_metadata::mirrors::MirrorSettings;
 use vltava_protocol::make;
 use vltava_protocol::messages::metadata_request::MetadataRequestTopic;
 use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
-use vltava_protocol::messages::{ApiVersionsRequest, MetadataRequest, RequestResponsePair};
+use vltava_protocol::messages::{MetadataRequest, RequestResponsePair};
 use vltava_protocol::versions::ApiKey;
 use vltava_types::{ErrorCode, HostPort};
 
@@ -26,7 +25,7 @@ use crate::schemas::Subjects;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 const DEFAULT_REQUEST_TIMEOUT_MS: u64 = 15_000;
 
-const METADATA_VERSIONS: RangeInclusive<i16> = 9..=12;
+const METADATA_VERSION: i16 = 12;
 
 /// The source's topics by name. Each has its own error code.
 pub type Topics = BTreeMap<String, MetadataResponseTopic>;
@@ -39,15 +38,9 @@ pub struct Source {
     pub subjects: Subjects,
     /// Dropped when a connection fails, so that the next one reads renewed key stores.
     security: Option<(Options, Security)>,
-    peers: BTreeMap<String, Peer>,
+    peers: BTreeMap<String, Connection>,
     /// The address for requests that any broker can serve.
     preferred: String,
-}
-
-/// A connection, and the versions that its broker supports.
-struct Peer {
-    connection: Connection,
-    versions: BTreeMap<i16, RangeInclusive<i16>>,
 }
 
 impl Source {
@@ -66,7 +59,7 @@ impl Source {
         let request = metadata_request(topics);
         let mut failures = BTreeMap::new();
         for address in self.addresses() {
-            match self.call_at(&address, METADATA_VERSIONS, &request).await {
+            match self.call_at(&address, METADATA_VERSION, &request).await {
                 Ok(response) => {
                     let brokers = response.brokers.iter();
                     self.brokers =
@@ -93,21 +86,21 @@ impl Source {
         self.preferred = self.addresses().into_iter().nth(1).unwrap_or_default();
     }
 
-    /// Sends a request to this broker, or to any, in the newest of `versions` that it supports.
+    /// Sends a request to this broker, or to any, in version `newest` or an equivalent older one.
     pub async fn call<R: RequestResponsePair>(
         &mut self,
         broker: Option<i32>,
-        versions: RangeInclusive<i16>,
+        newest: i16,
         request: &R,
     ) -> Result<R::Response, Failure> {
-        self.call_at(&self.address(broker)?, versions, request).await
+        self.call_at(&self.address(broker)?, newest, request).await
     }
 
     /// Whether the broker supports this version of an API, or a newer one.
     pub async fn supports(&mut self, broker: Option<i32>, api: ApiKey, version: i16) -> Result<bool, Failure> {
         let address = self.address(broker)?;
-        let peer = self.take_peer(&address).await?;
-        let is_supported = peer.versions.get(&api.code()).is_some_and(|versions| version <= *versions.end());
+        let mut peer = self.take_peer(&address).await?;
+        let is_supported = peer.supports(api, version).await?;
         self.peers.insert(address, peer);
         Ok(is_supported)
     }
@@ -136,18 +129,18 @@ impl Source {
     async fn call_at<R: RequestResponsePair>(
         &mut self,
         address: &str,
-        versions: RangeInclusive<i16>,
+        newest: i16,
         request: &R,
     ) -> Result<R::Response, Failure> {
         // A failed or cancelled call drops the connection, which may have a response outstanding.
         let mut peer = self.take_peer(address).await?;
-        let response =
-            peer.call(versions, request).await.map_err(|failure| failure.context(format!("source {address}")))?;
+        let response = peer.call_negotiated(newest, request).await;
+        let response = response.map_err(|error| Failure::from(error).context(format!("source {address}")))?;
         self.peers.insert(address.to_owned(), peer);
         Ok(response)
     }
 
-    async fn take_peer(&mut self, address: &str) -> Result<Peer, Failure> {
+    async fn take_peer(&mut self, address: &str) -> Result<Connection, Failure> {
         if let Some(peer) = self.peers.remove(address) {
             return Ok(peer);
         }
@@ -156,7 +149,7 @@ impl Source {
         peer.map_err(|failure| failure.context(format!("source {address}")))
     }
 
-    async fn connect(&mut self, address: &str) -> Result<Peer, Failure> {
+    async fn connect(&mut self, address: &str) -> Result<Connection, Failure> {
         let settings = Arc::clone(&self.settings);
         let (options, security) = match self.security.take() {
             Some(loaded) => loaded,
@@ -164,10 +157,11 @@ impl Source {
         };
         let mut connection = Connection::connect_with_security(address, options.clone(), &security).await?;
         connection.wait_for_slow_responses();
-        let apis = connection.call(0, &ApiVersionsRequest::default()).await?.api_keys;
-        let versions = apis.iter().map(|api| (api.api_key, api.min_version..=api.max_version)).collect();
-        let mut peer = Peer { connection, versions };
-        let metadata = peer.call(METADATA_VERSIONS, &metadata_request(Some(vec![]))).await.map_err(|mut failure| {
+        // A broker answers this before a login, so only the next request shows that one is missing.
+        connection.supports(ApiKey::Metadata, METADATA_VERSION).await?;
+        let metadata = connection.call_negotiated(METADATA_VERSION, &metadata_request(Some(vec![]))).await;
+        let metadata = metadata.map_err(|error| {
+            let mut failure = Failure::from(error);
             if failure.is_retriable && !security.protocol().uses_sasl() {
                 failure.message.push_str("; if it needs a SASL login, give the settings in --source-config");
             }
@@ -178,26 +172,7 @@ impl Source {
             return Err(Failure::new(format!("this is cluster {found}, but the mirror copies cluster {expected}")));
         }
         self.security = Some((options, security));
-        Ok(peer)
-    }
-}
-
-impl Peer {
-    async fn call<R: RequestResponsePair>(
-        &mut self,
-        versions: RangeInclusive<i16>,
-        request: &R,
-    ) -> Result<R::Response, Failure> {
-        let (key, oldest) = (R::API_KEY.value(), *versions.start());
-        let supported = self.versions.get(&key);
-        let Some(version) = versions.rev().find(|version| supported.is_some_and(|range| range.contains(version)))
-        else {
-            let api = ApiKey::from_code(key).map_or("a request", ApiKey::name);
-            return Err(Failure::new(format!(
-                "it lacks version {oldest} of {api}; a source is a broker of Kafka 2.8 or later"
-            )));
-        };
-        Ok(self.connection.call(version, request).await?)
+        Ok(connection)
     }
 }
 

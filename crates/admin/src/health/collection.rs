@@ -164,11 +164,12 @@ async fn quorum(admin: &mut Admin, wait: Duration, facts: &mut Facts) {
             return;
         }
         QuorumState::Unanswered => return facts.add_gap(Check::Quorum, "", Cause::TimedOut),
-        // A broker that does not know the request closes the connection, which the client would retry to the end.
         _ => tokio::time::timeout(wait / 2, admin.describe_quorum()).await,
     };
     let response = match described.unwrap_or(Err(ClientError::TimedOut.into())) {
         Ok(response) => response,
+        // Kafka with ZooKeeper has no quorum to check.
+        Err(error) if error.is_unsupported() => return,
         Err(error) => return facts.add_gap(Check::Quorum, "", cause(error, DESCRIBE_CLUSTER)),
     };
     let Some(quorum) = response.topics.first().and_then(|topic| topic.partitions.first()) else {

@@ -109,7 +109,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     Ok(0)
 }
 
-/// A broker that does not know the request would close the connection until the time is up.
+/// Asked in advance, so that a voter is not removed if it cannot be unregistered afterwards.
 pub(super) async fn can_unregister_controllers(admin: &mut Admin) -> Result<bool, AdminError> {
     for broker in admin.describe_cluster(false).await?.brokers {
         let apis = admin.api_versions(broker.broker_id).await?.api_keys;

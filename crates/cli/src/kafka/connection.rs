@@ -14,7 +14,8 @@ pub const CONTROLLERS: &str = "--bootstrap-controller";
 pub async fn reach(connection: &Target, console: &mut Console<'_>) -> Result<Admin, Failure> {
     fail_if_refused(&connection.bootstrap, connection.limit, console).await?;
     connection.admin(console).await.map_err(|error| {
-        let is_refused = matches!(error, ClientError::Authentication(_)) || error.is_http_port();
+        let is_refused =
+            matches!(error, ClientError::Authentication(_)) || error.is_http_port() || error.is_unsupported();
         let prefix = if is_refused { "" } else { "Timed out waiting for a node assignment: " };
         Failure::Message(format!("{prefix}{}", connection.explain(&error)))
     })
@@ -41,7 +42,9 @@ pub fn needs_broker() -> Failure {
 pub async fn describe_nodes(admin: &mut Admin, parsed: &Parsed) -> Result<DescribeClusterResponse, AdminError> {
     if parsed.has(CONTROLLERS) {
         admin.describe_controllers().await
+    } else if parsed.has("--include-fenced-brokers") {
+        admin.describe_all_brokers().await
     } else {
-        admin.describe_cluster(parsed.has("--include-fenced-brokers")).await
+        admin.describe_cluster(false).await
     }
 }

@@ -33,6 +33,7 @@ const DESCRIBE_QUORUM_VERSION: i16 = 2;
 const API_VERSIONS_VERSION: i16 = 3;
 const UNREGISTER_BROKER_VERSION: i16 = 0;
 const UNREGISTER_CONTROLLER_VERSION: i16 = 0;
+const ALTER_PARTITION_REASSIGNMENTS_VERSION: i16 = 1;
 const LIST_PARTITION_REASSIGNMENTS_VERSION: i16 = 0;
 
 /// `ConfigResource.Type` on the wire.
@@ -68,10 +69,22 @@ pub struct ConfigChange {
 }
 
 impl Admin {
-    /// Lists the brokers in order of id, optionally including fenced ones.
+    /// Lists the brokers in order of id. With `include_fenced`, also the fenced ones if the cluster can list them, which
+    /// Kafka before 4.0 cannot.
     pub async fn describe_cluster(&mut self, include_fenced: bool) -> Result<DescribeClusterResponse, AdminError> {
-        self.describe_nodes(make!(DescribeClusterRequest { endpoint_type: 1, include_fenced_brokers: include_fenced }))
-            .await
+        let mut include_fenced_brokers = include_fenced;
+        loop {
+            match self.describe_nodes(make!(DescribeClusterRequest { endpoint_type: 1, include_fenced_brokers })).await
+            {
+                Err(error) if include_fenced_brokers && error.is_unsupported() => include_fenced_brokers = false,
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// Lists the brokers in order of id. Fails if the cluster cannot list the fenced ones.
+    pub async fn describe_all_brokers(&mut self) -> Result<DescribeClusterResponse, AdminError> {
+        self.describe_nodes(make!(DescribeClusterRequest { endpoint_type: 1, include_fenced_brokers: true })).await
     }
 
     /// Lists the controllers in order of id. The bootstrap addresses must be controller listeners.
@@ -283,10 +296,8 @@ impl Admin {
             allow_replication_factor_change,
             topics: topics.collect(),
         });
-        // Version 0 has no such field and always allows the change.
-        let version = if allow_replication_factor_change { 0 } else { 1 };
         let response = self
-            .call(To::Any, version, &request, |response| {
+            .call(To::Any, ALTER_PARTITION_REASSIGNMENTS_VERSION, &request, |response| {
                 ApiError::check(response.error_code, response.error_message.as_ref())
             })
             .await?;

@@ -19,7 +19,8 @@ use super::{Admin, AdminError, ApiError, Partition, To, by_topic};
 use crate::ClientError;
 use crate::network::CoordinatorType;
 
-const FIND_COORDINATOR_VERSION: i16 = 4;
+/// The last version for a single key.
+const FIND_COORDINATOR_VERSION: i16 = 3;
 const LIST_GROUPS_VERSION: i16 = 5;
 /// The first version that distinguishes a missing group from an empty one.
 const DESCRIBE_GROUPS_VERSION: i16 = 6;
@@ -95,16 +96,12 @@ impl Admin {
     }
 
     async fn find_coordinator(&mut self, key_type: CoordinatorType, key: &str) -> Result<BrokerAddress, AdminError> {
-        let request = make!(FindCoordinatorRequest { key_type: key_type as i8, coordinator_keys: vec![key.into()] });
-        let response = self
-            .call(To::Any, FIND_COORDINATOR_VERSION, &request, |response| {
-                response
-                    .coordinators
-                    .iter()
-                    .try_for_each(|found| ApiError::check(found.error_code, found.error_message.as_ref()))
+        let request = make!(FindCoordinatorRequest { key_type: key_type as i8, key: key.into() });
+        let found = self
+            .call(To::Any, FIND_COORDINATOR_VERSION, &request, |found| {
+                ApiError::check(found.error_code, found.error_message.as_ref())
             })
             .await?;
-        let found = response.coordinators.into_iter().next().ok_or(ClientError::Incomplete)?;
         Ok(BrokerAddress { id: found.node_id, host: found.host.to_string(), port: found.port })
     }
 

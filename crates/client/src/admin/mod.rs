@@ -92,12 +92,28 @@ impl ApiError {
 #[derive(Debug, thiserror::Error)]
 pub enum AdminError {
     #[error(transparent)]
-    Client(#[from] ClientError),
+    Client(ClientError),
     #[error(transparent)]
     Api(#[from] ApiError),
 }
 
+impl From<ClientError> for AdminError {
+    /// A feature that the broker lacks is UNSUPPORTED_VERSION, like one that is turned off.
+    fn from(error: ClientError) -> Self {
+        if error.is_unsupported() {
+            return Self::Api(ApiError { code: ErrorCode::UnsupportedVersion, message: Some(error.to_string()) });
+        }
+        Self::Client(error)
+    }
+}
+
 impl AdminError {
+    /// Whether the broker lacks the feature, or has it turned off.
+    #[must_use]
+    pub const fn is_unsupported(&self) -> bool {
+        matches!(self, Self::Api(ApiError { code: ErrorCode::UnsupportedVersion, .. }))
+    }
+
     const fn is_transient(&self) -> bool {
         match self {
             Self::Client(error) => error.is_retriable(),

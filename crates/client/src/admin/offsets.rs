@@ -12,9 +12,7 @@ use vltava_types::ErrorCode;
 
 use super::{Admin, AdminError, ApiError, Partition, To, by_topic};
 
-const LIST_OFFSETS_VERSION: i16 = 9;
-/// The first version that supports `earliest-pending-upload` (KIP-1023 and KIP-1086).
-const LIST_OFFSETS_VERSION_OF_PENDING_UPLOAD: i16 = 11;
+const LIST_OFFSETS_VERSION: i16 = 11;
 const DELETE_RECORDS_VERSION: i16 = 2;
 const DESCRIBE_PRODUCERS_VERSION: i16 = 0;
 
@@ -35,8 +33,6 @@ impl Admin {
     pub async fn list_offsets(&mut self, wanted: &BTreeMap<Partition, i64>) -> Result<ByPartition<i64>, AdminError> {
         // The closure captures nothing, or the compiler could not prove that the future is `Send`.
         self.call_leaders(wanted, async |admin: &mut Self, leader, wanted| {
-            let newest = wanted.values().any(|timestamp| *timestamp == EARLIEST_PENDING_UPLOAD);
-            let version = if newest { LIST_OFFSETS_VERSION_OF_PENDING_UPLOAD } else { LIST_OFFSETS_VERSION };
             let topics = by_topic(wanted.iter().map(|(partition, timestamp)| (partition, *timestamp)));
             let topics = topics.into_iter().map(|(name, partitions)| {
                 let partitions = partitions.into_iter().map(|(partition_index, timestamp)| {
@@ -45,7 +41,7 @@ impl Admin {
                 make!(ListOffsetsTopic { name: name.into(), partitions: partitions.collect() })
             });
             let request = make!(ListOffsetsRequest { replica_id: -1, topics: topics.collect() });
-            let response = admin.call_once(To::Broker(leader), version, &request, |_| Ok(())).await?;
+            let response = admin.call_once(To::Broker(leader), LIST_OFFSETS_VERSION, &request, |_| Ok(())).await?;
             let found = response.topics.iter().flat_map(|topic| {
                 topic.partitions.iter().map(|partition| {
                     let outcome = ApiError::check(partition.error_code, None).map(|()| partition.offset);

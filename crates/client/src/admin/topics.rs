@@ -7,7 +7,9 @@ use vltava_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use vltava_protocol::messages::create_topics_request::CreatableTopic;
 use vltava_protocol::messages::delete_topics_request::DeleteTopicState;
 use vltava_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
-use vltava_protocol::messages::describe_topic_partitions_response::DescribeTopicPartitionsResponseTopic;
+use vltava_protocol::messages::describe_topic_partitions_response::{
+    DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
+};
 use vltava_protocol::messages::metadata_request::MetadataRequestTopic;
 use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
 use vltava_protocol::messages::{
@@ -35,7 +37,8 @@ impl Admin {
     }
 
     /// Describes these topics, including their eligible leader replicas (KIP-966), in order of name. A missing topic
-    /// has an error code. Empty `names` return no topics.
+    /// has an error code. Empty `names` return no topics. A broker without DescribeTopicPartitions reports no eligible
+    /// leader replicas.
     pub async fn describe_topics(
         &mut self,
         names: &[String],
@@ -49,7 +52,12 @@ impl Admin {
         loop {
             let topics = names.iter().map(|name| make!(TopicRequest { name: name.as_str().into() })).collect();
             let request = make!(DescribeTopicPartitionsRequest { topics, response_partition_limit: page, cursor });
-            let response = self.call(To::Any, DESCRIBE_TOPIC_PARTITIONS_VERSION, &request, |_| Ok(())).await?;
+            let response = match self.call(To::Any, DESCRIBE_TOPIC_PARTITIONS_VERSION, &request, |_| Ok(())).await {
+                Err(error) if error.is_unsupported() => {
+                    return Ok(self.topics(Some(names)).await?.into_iter().map(described).collect());
+                }
+                response => response?,
+            };
             for topic in response.topics {
                 let name = topic.name.as_ref().map(ToString::to_string).unwrap_or_default();
                 match found.get_mut(&name) {
@@ -137,6 +145,29 @@ impl Admin {
         let named = |name: &String| make!(DeleteTopicState { name: Some(name.as_str().into()) });
         make!(DeleteTopicsRequest { topics: names.into_iter().map(named).collect(), timeout_ms: self.timeout_ms() })
     }
+}
+
+fn described(topic: MetadataResponseTopic) -> DescribeTopicPartitionsResponseTopic {
+    let partitions = topic.partitions.into_iter().map(|partition| {
+        make!(DescribeTopicPartitionsResponsePartition {
+            error_code: partition.error_code,
+            partition_index: partition.partition_index,
+            leader_id: partition.leader_id,
+            leader_epoch: partition.leader_epoch,
+            replica_nodes: partition.replica_nodes,
+            isr_nodes: partition.isr_nodes,
+            offline_replicas: partition.offline_replicas,
+        })
+    });
+    let mut partitions: Vec<_> = partitions.collect();
+    partitions.sort_by_key(|partition| partition.partition_index);
+    make!(DescribeTopicPartitionsResponseTopic {
+        error_code: topic.error_code,
+        name: topic.name,
+        topic_id: topic.topic_id,
+        is_internal: topic.is_internal,
+        partitions,
+    })
 }
 
 type Outcome<'a> = (i16, Option<&'a vltava_protocol::messages::StrBytes>);

@@ -14,6 +14,7 @@ use super::{Admin, AdminError, ApiError, BrokerAddress, Partition, To};
 use crate::ClientError;
 use crate::network::CoordinatorType::Transaction;
 
+const LIST_TRANSACTIONS_VERSION: i16 = 2;
 const DESCRIBE_TRANSACTIONS_VERSION: i16 = 0;
 const INIT_PRODUCER_ID_VERSION: i16 = 4;
 const WRITE_TXN_MARKERS_VERSION: i16 = 1;
@@ -51,9 +52,7 @@ impl Admin {
             duration_filter: filter.min_duration_ms.unwrap_or(-1),
             transactional_id_pattern: filter.id_pattern.as_deref().map(Into::into),
         });
-        // The oldest version that has the filters in use.
-        let version = if filter.id_pattern.is_some() { 2 } else { i16::from(filter.min_duration_ms.is_some()) };
-        let responses = self.call_all_brokers(version, &request, |response| {
+        let responses = self.call_all_brokers(LIST_TRANSACTIONS_VERSION, &request, |response| {
             ApiError::check(response.error_code, None)?;
             response.unknown_state_filters.first().map_or(Ok(()), |state| {
                 Err(ApiError { code: ErrorCode::InvalidRequest, message: Some(format!("unknown state {state}")) })

@@ -94,6 +94,7 @@ impl Client {
         drop(attempts);
         self.selection.connection = self.selection.fallback.take();
         let Reply { address, connection, response } = best?;
+        self.has_zookeeper = connection.has_zookeeper();
         self.selection.connection = Some(connection);
         if address.is_some() && began.elapsed() >= ask_next_after {
             self.selection.first_address = address;
@@ -124,7 +125,7 @@ impl Client {
                 (Box::new(connection), Some(address))
             }
         };
-        let response = connection.call(version, request).await?;
+        let response = connection.call_negotiated(version, request).await?;
         Ok(Reply { address, connection, response })
     }
 }

@@ -17,11 +17,10 @@ use vltava_protocol::messages::offset_commit_request::{OffsetCommitRequestPartit
 use vltava_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use vltava_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use vltava_protocol::messages::{
-    ApiVersion, ConsumerProtocolAssignment, ConsumerProtocolSubscription, DecodeLimits, HeartbeatRequest,
+    ApiVersion, ConsumerProtocolAssignment, ConsumerProtocolSubscription, DecodeLimits, EncodeError, HeartbeatRequest,
     JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, OffsetCommitRequest, OffsetCommitResponse,
-    OffsetFetchRequest, RequestResponsePair, SyncGroupRequest, consumer_protocol_assignment,
-    decode_consumer_protocol_assignment, decode_consumer_protocol_subscription, encode_consumer_protocol_assignment,
-    encode_consumer_protocol_subscription,
+    OffsetFetchRequest, SyncGroupRequest, consumer_protocol_assignment, decode_consumer_protocol_assignment,
+    decode_consumer_protocol_subscription, encode_consumer_protocol_assignment, encode_consumer_protocol_subscription,
 };
 use vltava_types::{ErrorCode, LeaderEpoch, Offset, Uuid};
 
@@ -29,6 +28,7 @@ use super::assignor::{Assignor, Subscriber};
 use super::committed::CommittedOffset;
 use super::{ConsumeError, ConsumerConfig, GroupProtocol, OffsetAndMetadata, TopicPartition};
 use crate::error::{check, is_retriable};
+use crate::link::Queued;
 use crate::network::{CoordinatorType, Network, Purpose};
 use crate::{ClientError, wire_millis};
 
@@ -110,6 +110,8 @@ pub(super) enum Signal {
     Reconcile,
     Fatal(ErrorCode),
     AuthenticationFailed(String),
+    /// The coordinator lacks the group protocol.
+    Unsupported(EncodeError),
 }
 
 /// A group, seen from one member.
@@ -487,7 +489,7 @@ impl Group {
         step
     }
 
-    pub(super) async fn call<R: RequestResponsePair>(
+    pub(super) async fn call<R: Queued>(
         &self,
         purpose: Purpose,
         version: i16,

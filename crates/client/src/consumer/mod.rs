@@ -510,6 +510,11 @@ impl Consumer {
                 self.lose_membership();
                 return Err(ConsumeError::Group { group, cause: ClientError::Refused(code) });
             }
+            (Signal::Unsupported(cause), _) => {
+                let group = self.config.group_id.clone().unwrap_or_default();
+                self.lose_membership();
+                return Err(ConsumeError::Group { group, cause: cause.into() });
+            }
             (Signal::AuthenticationFailed(cause), _) => {
                 self.lose_membership();
                 return Err(ClientError::Authentication(cause).into());

@@ -161,7 +161,7 @@ impl Consumer {
             Completion::Listed(requested, Err(error)) => {
                 requested.iter().for_each(|(requested, _)| self.positions.on_no_response(requested));
                 self.refresh_leaders();
-                report_authentication_failure(error)
+                report_if_permanent(error)
             }
             Completion::Fetched(broker, requested, response) => self.on_fetched(broker, &requested, response),
         };
@@ -182,7 +182,7 @@ impl Consumer {
                 requested.iter().for_each(|requested| self.positions.on_no_response(requested));
                 self.network.ask_another();
                 self.refresh_leaders();
-                return report_authentication_failure(error);
+                return report_if_permanent(error);
             }
         };
         let (mut outcome, now) = (Ok(()), Instant::now());
@@ -249,7 +249,7 @@ impl Consumer {
             Ok(response) => response,
             Err(error) => {
                 self.metadata.is_wanted = true;
-                return report_authentication_failure(error);
+                return report_if_permanent(error);
             }
         };
         self.metadata.received_at = Some(Instant::now());
@@ -380,9 +380,9 @@ impl Consumer {
     }
 }
 
-/// Returns only authentication failures to the application. The consumer retries other failures silently.
-fn report_authentication_failure(error: ClientError) -> Result<(), ConsumeError> {
-    if matches!(error, ClientError::Authentication(_)) { Err(error.into()) } else { Ok(()) }
+/// Returns authentication failures and unsupported requests to the application. The consumer retries others silently.
+fn report_if_permanent(error: ClientError) -> Result<(), ConsumeError> {
+    if matches!(error, ClientError::Authentication(_)) || error.is_unsupported() { Err(error.into()) } else { Ok(()) }
 }
 
 /// Evaluates all outcomes and returns the first error. Failed lookups are retried, so the other errors surface later.

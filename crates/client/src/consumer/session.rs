@@ -125,6 +125,7 @@ impl Session {
                     }
                     (GroupStep::Fail, ClientError::Refused(code)) => break Signal::Fatal(code),
                     (GroupStep::Fail, ClientError::Authentication(cause)) => break Signal::AuthenticationFailed(cause),
+                    (GroupStep::Fail, ClientError::Encode(cause)) => break Signal::Unsupported(cause),
                     (GroupStep::Fail, _) => break Signal::Fatal(ErrorCode::UnknownServerError),
                 },
             }

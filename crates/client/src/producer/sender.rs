@@ -285,6 +285,7 @@ impl Sender {
                     }
                     Ok(response) => outcome_of(response, &partition),
                     Err(ClientError::Authentication(_)) => Outcome::Refused(ErrorCode::SaslAuthenticationFailed),
+                    Err(error) if error.is_unsupported() => Outcome::Refused(ErrorCode::UnsupportedVersion),
                     Err(_) => Outcome::NoResponse,
                 };
                 is_refused |= !matches!(outcome, Outcome::Written(_));

@@ -9,6 +9,7 @@ use vltava_protocol::make;
 use vltava_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use vltava_protocol::messages::list_groups_response::ListedGroup;
 use vltava_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use vltava_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use vltava_protocol::messages::{
     DescribeClusterRequest, DescribeShareGroupOffsetsRequest, ListGroupsRequest, ListTransactionsRequest,
     OffsetFetchRequest, StrBytes,
@@ -32,29 +33,12 @@ pub struct Committed {
     pub error_code: i16,
 }
 
-/// Both forms of the response have these fields, in different types.
-macro_rules! committed {
-    ($group:expr) => {
-        check($group.error_code, PERMISSION).map(|()| {
-            let partitions = $group.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)));
-            let offsets = partitions.map(|(topic, partition)| Committed {
-                topic: topic.name.clone(),
-                partition: partition.partition_index,
-                offset: partition.committed_offset,
-                metadata: partition.metadata.clone().unwrap_or_default(),
-                error_code: partition.error_code,
-            });
-            offsets.collect()
-        })
-    };
-}
-
 impl Source {
     /// A warning unless the source lists all its groups, which it does for a user with Describe on the cluster.
     pub async fn hidden_groups(&mut self) -> Result<Option<String>, Failure> {
         if self.supports(None, ApiKey::DescribeCluster, 0).await? {
             let request = make!(DescribeClusterRequest { include_cluster_authorized_operations: true });
-            let allowed = self.call(None, 0..=0, &request).await?.cluster_authorized_operations;
+            let allowed = self.call(None, 0, &request).await?.cluster_authorized_operations;
             if allowed & Operation::bit_field([Operation::Describe]) != 0 {
                 return Ok(None);
             }
@@ -66,7 +50,7 @@ impl Source {
 
     /// The groups that this broker coordinates.
     pub async fn groups(&mut self, broker: i32) -> Result<Vec<ListedGroup>, Failure> {
-        let response = self.call(Some(broker), 3..=5, &ListGroupsRequest::default()).await?;
+        let response = self.call(Some(broker), 5, &ListGroupsRequest::default()).await?;
         check(response.error_code, PERMISSION).map(|()| response.groups)
     }
 
@@ -77,7 +61,7 @@ impl Source {
         }
         let mut ids = vec![];
         for broker in self.broker_ids() {
-            let response = self.call(Some(broker), 0..=0, &ListTransactionsRequest::default()).await?;
+            let response = self.call(Some(broker), 0, &ListTransactionsRequest::default()).await?;
             check(response.error_code, "Describe on the transactional ids")?;
             ids.extend(response.transaction_states.iter().map(|state| state.transactional_id.to_string()));
         }
@@ -93,7 +77,7 @@ impl Source {
             make!(DescribeShareGroupOffsetsRequestGroup { group_id: group.group_id.clone(), topics: None })
         };
         let request = make!(DescribeShareGroupOffsetsRequest { groups: groups.iter().map(wanted).collect() });
-        let response = self.call(Some(broker), 0..=0, &request).await?;
+        let response = self.call(Some(broker), 0, &request).await?;
         let results = groups.iter().map(|group| {
             let found = response.groups.iter().find(|found| found.group_id == group.group_id);
             let found = found.ok_or(ClientError::Incomplete)?;
@@ -118,25 +102,29 @@ impl Source {
         groups: &[ListedGroup],
         require_stable: bool,
     ) -> Each<Vec<Committed>> {
-        let mut results = vec![];
-        if !self.supports(Some(broker), ApiKey::OffsetFetch, BATCHED_OFFSET_FETCH).await? {
-            for group in groups {
-                let request =
-                    make!(OffsetFetchRequest { group_id: group.group_id.clone(), topics: None, require_stable });
-                let response = self.call(Some(broker), 7..=7, &request).await?;
-                results.push(committed!(response));
-            }
-            return Ok(results);
-        }
         let wanted =
             |group: &ListedGroup| make!(OffsetFetchRequestGroup { group_id: group.group_id.clone(), topics: None });
         let request = make!(OffsetFetchRequest { groups: groups.iter().map(wanted).collect(), require_stable });
-        let response = self.call(Some(broker), BATCHED_OFFSET_FETCH..=9, &request).await?;
+        let response = self.call(Some(broker), BATCHED_OFFSET_FETCH, &request).await?;
+        let mut results = vec![];
         for group in groups {
             let found = response.groups.iter().find(|found| found.group_id == group.group_id);
             let found = found.ok_or(ClientError::Incomplete)?;
-            results.push(committed!(found));
+            results.push(committed(found));
         }
         Ok(results)
     }
+}
+
+fn committed(group: &OffsetFetchResponseGroup) -> Result<Vec<Committed>, Failure> {
+    check(group.error_code, PERMISSION)?;
+    let partitions = group.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)));
+    let offsets = partitions.map(|(topic, partition)| Committed {
+        topic: topic.name.clone(),
+        partition: partition.partition_index,
+        offset: partition.committed_offset,
+        metadata: partition.metadata.clone().unwrap_or_default(),
+        error_code: partition.error_code,
+    });
+    Ok(offsets.collect())
 }

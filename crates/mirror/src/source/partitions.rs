@@ -130,7 +130,7 @@ impl Source {
             topics: topics.collect(),
         });
         let version = FETCH_BY_ID - i16::from(!is_by_id);
-        let response = self.call(leader, version..=version, &request).await?;
+        let response = self.call(leader, version, &request).await?;
         check(response.error_code, "Read on the topic")?;
         if let Ok(delay_ms @ 1..) = u64::try_from(response.throttle_time_ms) {
             tokio::time::sleep(Duration::from_millis(delay_ms)).await;
@@ -164,8 +164,7 @@ impl Source {
             by_topic.into_iter().map(|(name, partitions)| make!(ListOffsetsTopic { name, partitions })).collect();
         let isolation_level = i8::from(isolation == Isolation::ReadCommitted);
         let request = make!(ListOffsetsRequest { replica_id: -1, isolation_level, topics });
-        let versions = if timestamp == EARLIEST_LOCAL { LIST_LOCAL_OFFSETS..=LIST_LOCAL_OFFSETS } else { 5..=7 };
-        let response = self.call(Some(leader), versions, &request).await?;
+        let response = self.call(Some(leader), LIST_LOCAL_OFFSETS, &request).await?;
         let mut found = BTreeMap::new();
         for topic in &response.topics {
             found.extend(topic.partitions.iter().map(|listed| ((&topic.name, listed.partition_index), listed)));

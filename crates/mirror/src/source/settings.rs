@@ -37,7 +37,7 @@ impl Source {
             make!(DescribeConfigsResource { resource_type, resource_name, configuration_keys: None })
         });
         let request = make!(DescribeConfigsRequest { resources: resources.collect() });
-        Ok(self.call(broker, 1..=4, &request).await?.results)
+        Ok(self.call(broker, 4, &request).await?.results)
     }
 
     /// The groups that have configs, as far as the source can list them and lets the mirror's user do so.
@@ -46,13 +46,13 @@ impl Source {
             return Ok(vec![]);
         }
         let request = make!(ListConfigResourcesRequest { resource_types: vec![ConfigResourceType::Group as i8] });
-        let listed = self.call(None, 1..=1, &request).await?.config_resources;
+        let listed = self.call(None, 1, &request).await?.config_resources;
         Ok(listed.iter().map(|group| group.resource_name.to_string()).collect())
     }
 
     /// The users with SCRAM credentials.
     pub async fn users(&mut self) -> Result<Vec<String>, Failure> {
-        let response = self.call(None, 0..=0, &make!(DescribeUserScramCredentialsRequest { users: None })).await?;
+        let response = self.call(None, 0, &make!(DescribeUserScramCredentialsRequest { users: None })).await?;
         check(response.error_code, "Describe on the cluster")?;
         Ok(response.results.iter().map(|result| result.user.to_string()).collect())
     }
@@ -68,7 +68,7 @@ impl Source {
             operation: ANY,
             permission_type: ANY,
         });
-        let response = self.call(None, 1..=3, &request).await?;
+        let response = self.call(None, 3, &request).await?;
         if response.error_code == ErrorCode::SecurityDisabled.code() {
             return Ok(None);
         }
@@ -90,7 +90,7 @@ impl Source {
         here: &ClusterImage,
         warnings: &mut Vec<String>,
     ) -> Result<BTreeMap<QuotaEntity, QuotaValues>, Failure> {
-        let response = self.call(None, 0..=1, &DescribeClientQuotasRequest::default()).await?;
+        let response = self.call(None, 1, &DescribeClientQuotasRequest::default()).await?;
         check(response.error_code, "DescribeConfigs on the cluster")?;
         let mut quotas: BTreeMap<QuotaEntity, QuotaValues> = BTreeMap::new();
         for entry in response.entries.iter().flatten() {

@@ -187,7 +187,7 @@ impl Visit {
 
 pub async fn cluster_id(connection: &mut Connection) -> Result<String, ClientError> {
     let request = make!(DescribeClusterRequest { endpoint_type: 1 });
-    let response = connection.call(DESCRIBE_CLUSTER_VERSION, &request).await?;
+    let response = connection.call_negotiated(DESCRIBE_CLUSTER_VERSION, &request).await?;
     // A controller listener refuses.
     ApiError::check(response.error_code, None).map_err(|error| ClientError::Refused(error.code))?;
     Ok(response.cluster_id.to_string())

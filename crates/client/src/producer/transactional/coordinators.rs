@@ -11,12 +11,13 @@ use vltava_protocol::messages::txn_offset_commit_request::{
 };
 use vltava_protocol::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, ApiVersionsRequest, EndTxnRequest, InitProducerIdRequest,
-    RequestResponsePair, StrBytes, TxnOffsetCommitRequest,
+    StrBytes, TxnOffsetCommitRequest,
 };
 use vltava_types::{Backoff, ErrorCode, ProducerEpoch, ProducerId};
 
 use super::{TransactionConfig, TransactionVersion};
 use crate::error::check;
+use crate::link::Queued;
 use crate::network::{CoordinatorType, Network, Purpose};
 use crate::producer::queue::ProducerIdAndEpoch;
 use crate::{ClientError, GroupMetadata, OffsetAndMetadata, ProducerConfig, TopicPartition, wire_millis};
@@ -171,7 +172,7 @@ impl Coordinators {
     }
 
     /// Calls the transaction coordinator.
-    async fn call<R: RequestResponsePair>(
+    async fn call<R: Queued>(
         &mut self,
         version: i16,
         request: &R,
@@ -181,7 +182,7 @@ impl Coordinators {
         self.call_coordinator(key, version, request, check).await
     }
 
-    async fn call_coordinator<R: RequestResponsePair>(
+    async fn call_coordinator<R: Queued>(
         &mut self,
         key: (CoordinatorType, StrBytes),
         version: i16,

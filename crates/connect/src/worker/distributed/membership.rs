@@ -81,7 +81,7 @@ impl Member {
             members: vec![make!(MemberIdentity { member_id: member_id.as_str().into() })],
         });
         if !member_id.is_empty() {
-            self.connect(&self.find_coordinator().await?).await?.call(LEAVE_GROUP_VERSION, &request).await?;
+            self.connect(&self.find_coordinator().await?).await?.call_negotiated(LEAVE_GROUP_VERSION, &request).await?;
         }
         Ok(())
     }
@@ -199,7 +199,7 @@ impl Member {
             member_id: self.member_id.lock().as_str().into(),
         });
         let (sent_at, session_timeout) = (Instant::now(), self.topics.group.session_timeout);
-        let response = timeout(session_timeout / 2, connection.call(HEARTBEAT_VERSION, &request)).await;
+        let response = timeout(session_timeout / 2, connection.call_negotiated(HEARTBEAT_VERSION, &request)).await;
         let is_current = is_stable(response.map_err(|_| ClientError::TimedOut)??.error_code)?;
         self.lease.send_replace(sent_at + session_timeout);
         Ok(is_current)
@@ -217,7 +217,7 @@ impl Member {
             protocol_type: PROTOCOL_TYPE.into(),
             protocols: vec![make!(JoinGroupRequestProtocol { name: PROTOCOL.into(), metadata })],
         });
-        let joined = connection.call(JOIN_GROUP_VERSION, &request).await?;
+        let joined = connection.call_negotiated(JOIN_GROUP_VERSION, &request).await?;
         if joined.error_code == ErrorCode::MemberIdRequired.code() {
             *self.member_id.lock() = joined.member_id.to_string();
             return Ok(false);
@@ -239,7 +239,7 @@ impl Member {
             member_id: joined.member_id.clone(),
             assignments,
         });
-        let synced = connection.call(SYNC_GROUP_VERSION, &request).await?;
+        let synced = connection.call_negotiated(SYNC_GROUP_VERSION, &request).await?;
         if !is_stable(synced.error_code)? {
             return Ok(false);
         }
