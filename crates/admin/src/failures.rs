@@ -16,6 +16,11 @@ pub struct Failed {
     pub cause: AdminError,
 }
 
+/// A request that is evidently not what its author means. Nothing has changed.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Mistake(pub(crate) String);
+
 /// Names every item that failed, and each cause once.
 pub struct Failures {
     action: &'static str,

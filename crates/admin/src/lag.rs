@@ -101,8 +101,12 @@ impl Lags {
 
     /// Fetches what [`Lags::add`] plans, for at most `limit`.
     pub(crate) async fn fetch(&mut self, admin: &mut Admin, progress: &Progress, with_time: bool, limit: Duration) {
+        self.add(progress, with_time, &RecordTimes::default());
+        self.fetch_planned(admin, limit).await;
+    }
+
+    pub(crate) async fn fetch_planned(&mut self, admin: &mut Admin, limit: Duration) {
         let (deadline, mut times) = (Instant::now() + limit, RecordTimes::default());
-        self.add(progress, with_time, &times);
         while Instant::now() < deadline
             && let Some(requests) = self.requests()
         {

@@ -1,6 +1,6 @@
 //! Looks up topics, partitions and offsets, with errors that name every item that failed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_client::admin::{ByPartition, Partition};
 use vltava_client::{Admin, ApiError, ClientError};
@@ -8,7 +8,7 @@ use vltava_protocol::messages::WireId as _;
 use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
 use vltava_types::{ErrorCode, TopicId};
 
-use crate::failures::{Failures, cannot};
+use crate::failures::{Failures, Mistake, cannot};
 
 /// These topics, or all if none is named. Those that cannot be looked up are added to `failures`.
 pub async fn find_topics(
@@ -52,6 +52,47 @@ pub async fn partitions(admin: &mut Admin, topics: &[String]) -> anyhow::Result<
     let topics = find_topics(admin, topics, &mut failures).await?;
     failures.finish()?;
     Ok(partitions_of(&topics).into_keys().collect())
+}
+
+/// The partitions of topics that are written `orders` or `orders:1,2`. `indexes`, unless empty, narrow a single topic.
+pub async fn chosen_partitions(
+    admin: &mut Admin,
+    topics: &[String],
+    indexes: &[i32],
+) -> anyhow::Result<Vec<Partition>> {
+    let choice = choice(topics, indexes)?;
+    anyhow::ensure!(!choice.is_empty(), "name at least one topic");
+    let names = BTreeSet::from_iter(choice.iter().map(|(topic, _)| topic.clone()));
+    Ok(choose(&partitions(admin, &Vec::from_iter(names)).await?, &choice)?)
+}
+
+/// Each topic with its chosen partitions, or with none for all.
+fn choice(topics: &[String], indexes: &[i32]) -> Result<Vec<(String, Vec<i32>)>, Mistake> {
+    if !indexes.is_empty() && !matches!(topics, [topic] if !topic.contains(':')) {
+        return Err(Mistake("name the one topic of these partitions, or write each topic as in orders:1,2".to_owned()));
+    }
+    let parse = |text: &String| {
+        let Some((topic, list)) = text.split_once(':') else { return Ok((text.clone(), indexes.to_vec())) };
+        match list.split(',').map(|index| index.trim().parse()).collect::<Result<Vec<i32>, _>>() {
+            Ok(indexes) => Ok((topic.to_owned(), indexes)),
+            Err(_) => Err(Mistake(format!("{text:?} is not a topic with partitions, such as orders:1,2"))),
+        }
+    };
+    topics.iter().map(parse).collect()
+}
+
+/// `existing` is sorted.
+fn choose(existing: &[Partition], choice: &[(String, Vec<i32>)]) -> Result<Vec<Partition>, Mistake> {
+    let mut chosen = BTreeSet::new();
+    for (topic, indexes) in choice {
+        let all = existing.iter().filter(|(name, _)| name == topic);
+        if let Some(index) = indexes.iter().find(|index| existing.binary_search(&(topic.clone(), **index)).is_err()) {
+            let last = all.count().saturating_sub(1);
+            return Err(Mistake(format!("{topic} has no partition {index}; its partitions are 0 to {last}")));
+        }
+        chosen.extend(all.filter(|(_, index)| indexes.is_empty() || indexes.contains(index)).cloned());
+    }
+    Ok(Vec::from_iter(chosen))
 }
 
 /// All outcomes, or an error that names every failure.

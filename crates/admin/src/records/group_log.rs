@@ -47,6 +47,12 @@ pub fn decode_classic(record: &ConsumerRecord) -> Result<Option<Entry>, RecordEr
 }
 
 impl Entry {
+    /// The key's fields.
+    #[must_use]
+    pub fn key(&self) -> String {
+        object(&self.key)
+    }
+
     /// The key's fields, and the name of its `type`.
     #[must_use]
     pub fn named_key(mut self) -> String {
@@ -69,7 +75,8 @@ fn stored(record: &ConsumerRecord) -> Option<LogRecord> {
 }
 
 /// A key's type, or a value's version.
-fn leading_number(bytes: Option<&[u8]>) -> i16 {
+#[must_use]
+pub fn leading_number(bytes: Option<&[u8]>) -> i16 {
     bytes.and_then(<[u8]>::first_chunk).map_or(-1, |number| i16::from_be_bytes(*number))
 }
 

@@ -6,15 +6,12 @@ use vltava_client::admin::ShareOffsets;
 use vltava_client::{Admin, AdminError, ApiError};
 use vltava_protocol::make;
 use vltava_protocol::messages::ListGroupsRequest;
-use vltava_types::ErrorCode;
 
 use crate::groups::Kind;
 use crate::health::facts::ConsumerGroup;
-use crate::progress::{OFFSET_FETCH_VERSION, committed_offsets, offset_fetch};
+use crate::progress;
 
 const LIST_GROUPS_VERSION: i16 = 5;
-const DESCRIBE_OFFSETS_VERSION: i16 = 1;
-const GROUPS_PER_REQUEST: usize = 200;
 
 /// Each share group's offsets, or why they are unknown.
 pub async fn queues(admin: &mut Admin, id: i32) -> Result<Vec<(String, Result<ShareOffsets, ApiError>)>, AdminError> {
@@ -22,12 +19,7 @@ pub async fn queues(admin: &mut Admin, id: i32) -> Result<Vec<(String, Result<Sh
     let listed = admin.client().call_broker(id, LIST_GROUPS_VERSION, &request).await?;
     ApiError::check(listed.error_code, None)?;
     let names: Vec<_> = listed.groups.iter().map(|group| group.group_id.as_str()).collect();
-    let mut queues = Vec::new();
-    for names in names.chunks(GROUPS_PER_REQUEST) {
-        let response = admin.client().call_broker(id, DESCRIBE_OFFSETS_VERSION, &ShareOffsets::request(names)).await?;
-        queues.extend(response.groups.iter().map(|it| (it.group_id.to_string(), ShareOffsets::from_response(it))));
-    }
-    Ok(queues)
+    progress::of_queues(admin, id, &names).await
 }
 
 pub async fn unready_streams_groups(admin: &mut Admin, id: i32) -> Result<Vec<String>, AdminError> {
@@ -45,17 +37,13 @@ pub async fn consumer_groups(admin: &mut Admin, id: i32) -> Result<Vec<Result<Co
     let listed = listed.groups.iter().filter(|group| !matches!(Kind::of(group), Kind::Share | Kind::Other(_)));
     let states = BTreeMap::from_iter(listed.map(|group| (group.group_id.as_str(), group.group_state.as_str())));
     let names = Vec::from_iter(states.keys().copied());
-    let mut groups = Vec::new();
-    for names in names.chunks(GROUPS_PER_REQUEST) {
-        let response = admin.client().call_broker(id, OFFSET_FETCH_VERSION, &offset_fetch(names)).await?;
-        for group in response.groups.iter().filter(|group| group.error_code != ErrorCode::GroupIdNotFound.code()) {
-            groups.push(committed_offsets(group).map_err(AdminError::from).map(|offsets| ConsumerGroup {
-                name: group.group_id.to_string(),
-                has_members: !matches!(states.get(group.group_id.as_str()), None | Some(&("Empty" | "Dead"))),
-                offsets: offsets.into_iter().map(|(partition, it)| (partition, it.offset)).collect(),
-                ..ConsumerGroup::default()
-            }));
-        }
-    }
-    Ok(groups)
+    let groups = progress::of_groups(admin, id, &names).await?.into_iter().map(|(name, offsets)| {
+        offsets.map_err(AdminError::from).map(|offsets| ConsumerGroup {
+            has_members: !matches!(states.get(name.as_str()), None | Some(&("Empty" | "Dead"))),
+            name,
+            offsets: offsets.into_iter().map(|(partition, it)| (partition, it.offset)).collect(),
+            ..ConsumerGroup::default()
+        })
+    });
+    Ok(groups.collect())
 }
