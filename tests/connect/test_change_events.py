@@ -223,7 +223,10 @@ def test_truncations_and_new_columns_are_followed(started, run, database, side):
     # Only Vltava's connector reads the older row again.
     older = "2|it's|2026-01-02|" if side == "ours" else "2|||"
     expect_rows(database, f"SELECT * FROM {name}_a ORDER BY id", f"{older}\n3|||1\n4|a|infinity|")
-    assert 'null in the new columns "note", "day",' in last_gap(started("ours"), f"{name}_a")
+    if side == "java":
+        assert 'null in the new columns "note", "day",' in last_gap(started("ours"), f"{name}_a")
+    else:
+        assert started("ours").task(f"{name}_a")["gaps"] == 0
     expect_rows(database, f"SELECT count(*) FROM {name}_public_{name}", "4")
     wait_for("the gap", lambda: "set truncate.enabled=true" in started("ours").log_text(), TIMEOUT)
 

@@ -7,6 +7,7 @@
 pub(super) mod debezium_sink;
 pub(super) mod definition;
 pub(super) mod destination;
+pub(super) mod evolution;
 pub(super) mod flavor;
 pub(super) mod losses;
 pub(super) mod moved_rows;
@@ -23,6 +24,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use futures::future::{MaybeDone, maybe_done, try_join_all};
+use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
 use vltava_connect_api::change_event::{self, NEW_KEY, OLD_KEY};
 use vltava_connect_api::{Config, ConfigError, Kind, Record, Setting, Sink, SinkError};
@@ -34,8 +36,9 @@ use super::connection::{Connection, Query, driver, settings};
 use super::values::calendar::Moment;
 use super::values::zones;
 use destination::{Catalog, Column, Destination};
+use evolution::Change;
 use flavor::{CONFLUENT, Flavor};
-use losses::{Loss, Losses};
+use losses::{Loss, Losses, UnfilledColumns};
 use moved_rows::{MovedRows, OldRow};
 use parameters::{Parameter, Rules};
 use statement::{Action, Cell, Plan, Planner};
@@ -70,7 +73,7 @@ struct Options {
     planner: Planner,
     rules: Rules,
     creates_tables: bool,
-    adds_columns: bool,
+    alters_tables: bool,
     /// The database's messages can quote values.
     hides_messages: bool,
     moved_rows_retention: Duration,
@@ -95,6 +98,7 @@ struct Session {
     /// The unchecked types that a warning has named.
     reported_types: HashSet<String>,
     gaps: Vec<String>,
+    unfilled_columns: UnfilledColumns,
     moved_rows: MovedRows,
 }
 
@@ -114,10 +118,18 @@ struct Write {
 enum Step {
     /// A skipped record has no writes.
     Write(Vec<Write>, Option<Loss>),
-    /// The table must change first, which may leave a gap.
-    Alter(String, Option<String>),
-    /// The record reads what the earlier ones write, so they must be committed first.
+    /// The table must change first.
+    Alter(Alteration),
+    /// The earlier records must be committed first.
     Wait,
+}
+
+struct Alteration {
+    table: Arc<str>,
+    statements: Vec<String>,
+    /// Whether it is right only for the table as it was described.
+    needs_lock: bool,
+    gap: Option<String>,
 }
 
 /// A statement that is not prepared yet, with the fields of [`Write`].
@@ -146,7 +158,7 @@ impl PostgresSink {
                 planner: Planner::new(config, flavor)?,
                 rules: Rules::new(config)?,
                 creates_tables: config.flag("auto.create")?,
-                adds_columns: config.flag("auto.evolve")?,
+                alters_tables: config.flag("auto.evolve")?,
                 hides_messages: config.flag(HIDE_MESSAGES.name)?,
                 moved_rows_retention: config.millis(moved_rows::RETENTION.name, 0)?,
             },
@@ -181,7 +193,12 @@ impl Sink for PostgresSink {
         placeholder::SETTING,
         moved_rows::RETENTION,
         Setting::with_default("auto.create", Kind::Boolean, "false", "Whether to create missing tables."),
-        Setting::with_default("auto.evolve", Kind::Boolean, "false", "Whether to add missing columns."),
+        Setting::with_default(
+            "auto.evolve",
+            Kind::Boolean,
+            "false",
+            "Whether to add columns, and to relax and widen those of the sink's own tables.",
+        ),
         Setting::with_default("batch.size", Kind::Long, "3000", "The most records in one transaction."),
         Setting::optional("timestamp.fields.list", Kind::List, "The fields whose numbers are times since 1970."),
         parameters::EPOCH_UNIT,
@@ -229,6 +246,7 @@ impl Sink for PostgresSink {
             unreported_fields,
             reported_types: HashSet::new(),
             gaps,
+            unfilled_columns: UnfilledColumns::default(),
             moved_rows: MovedRows::new(self.options.moved_rows_retention),
         });
         Ok(())
@@ -267,7 +285,10 @@ impl Sink for PostgresSink {
     }
 
     fn take_gaps(&mut self) -> Vec<String> {
-        let others = self.session.iter_mut().flat_map(|session| session.gaps.drain(..));
+        let others = self
+            .session
+            .iter_mut()
+            .flat_map(|session| session.gaps.drain(..).chain(session.unfilled_columns.take_due(Instant::now())));
         self.losses.take().chain(others).collect()
     }
 }
@@ -313,14 +334,8 @@ impl Session {
                 // This record begins the next transaction.
                 Ok(Step::Wait) => break,
                 Ok(Step::Alter(..)) | Err(SinkError::Rejected { .. }) if count > 0 => break,
-                Ok(Step::Alter(change, gap)) => {
-                    tracing::info!(statement = ?change, "changing the database's schema");
-                    let changed = self.connection.alone(self.connection.client.execute_typed(&change, &[])).await;
-                    changed.map_err(|error| options.classify(error, 0))?;
-                    self.gaps.extend(gap);
-                    if self.last_change.replace(change.clone()).as_ref() == Some(&change) {
-                        return Err(anyhow!("this statement had no effect: {change}").into());
-                    }
+                Ok(Step::Alter(alteration)) => {
+                    self.alter(options, alteration, &records[0]).await?;
                     self.forget();
                     return Ok(Done::default());
                 }
@@ -336,6 +351,83 @@ impl Session {
         self.last_change = None;
         losses.extend(missed);
         Ok(Done { count, losses })
+    }
+
+    /// Does nothing if the table has changed meanwhile.
+    async fn alter(&mut self, options: &Options, alteration: Alteration, record: &Record) -> Result<(), SinkError> {
+        let Alteration { table, statements, needs_lock, gap } = alteration;
+        let (change, client) = (statements.join("; "), &self.connection.client);
+        let classify = |error: tokio_postgres::Error| {
+            // Another task has created the table at the same time, which `write` will find.
+            let is_race = error.code() == Some(&SqlState::UNIQUE_VIOLATION);
+            match options.classify(error, 0) {
+                rejected @ SinkError::Rejected { .. } if !is_race => rejected,
+                SinkError::Rejected { cause, .. } | SinkError::Failed(cause) => {
+                    cause.context(format!("cannot run {change}")).into()
+                }
+            }
+        };
+        self.connection.begin("ISOLATION LEVEL READ COMMITTED").await.context("cannot begin a transaction")?;
+        let outcome = async {
+            // If another task had widened a column further, this change would narrow it.
+            if needs_lock {
+                client.execute_typed(&format!("LOCK TABLE {table}"), &[]).await.map_err(classify)?;
+                if !self.is_current().await? {
+                    return Ok(false);
+                }
+            }
+            tracing::info!(statement = ?change, "changing the database's schema");
+            for statement in &statements {
+                client.execute_typed(statement, &[]).await.map_err(classify)?;
+            }
+            client.batch_execute("COMMIT").await.map_err(classify)?;
+            Ok::<_, SinkError>(true)
+        }
+        .await;
+        if !matches!(outcome, Ok(true)) {
+            // The next statement reports a broken connection.
+            _ = client.batch_execute("ROLLBACK").await;
+            return outcome.map(drop);
+        }
+        if let Some(gap) = gap {
+            // The task may stop before the gap is due.
+            tracing::warn!("{gap}");
+            self.unfilled_columns.add(table, gap, record, Instant::now());
+        }
+        if self.last_change.replace(change.clone()).as_ref() == Some(&change) {
+            return Err(anyhow!("this statement had no effect: {change}").into());
+        }
+        Ok(())
+    }
+
+    /// What the table needs before it can take the plan.
+    async fn evolve(
+        &self,
+        options: &Options,
+        plan: &Plan<'_>,
+        table: &Destination,
+    ) -> anyhow::Result<Option<Alteration>> {
+        let changes = evolution::changes(plan, table, &options.rules, options.creates_tables);
+        if changes.is_empty() {
+            return Ok(None);
+        }
+        let is_missing = |name: &str| !table.columns.contains_key(name);
+        if let Some(key) = plan.keys().iter().find(|key| plan.action == Action::Upsert && is_missing(&key.column)) {
+            anyhow::bail!(
+                "table {} lacks the key column {}, and the sink does not change a key; rename the old column, or add \
+                 the new one and make it the primary key",
+                plan.table,
+                key.column
+            );
+        }
+        let mut gap = plan.unfilled_columns(is_missing);
+        // A user who may not read the table gets the gap.
+        let (connection, any_row) = (&self.connection, format!("SELECT FROM {} LIMIT 1", plan.table));
+        if gap.is_some() && matches!(connection.alone(connection.client.execute_typed(&any_row, &[])).await, Ok(0)) {
+            gap = None;
+        }
+        let needs_lock = changes.iter().any(|change| !matches!(change, Change::Add { .. }));
+        Ok(Some(Alteration { table: plan.table.into(), statements: vec![plan.alter_table(&changes)], needs_lock, gap }))
     }
 
     /// Rejects a local time that does not exist. An instant keeps its right local time, even if that is ambiguous.
@@ -364,16 +456,21 @@ impl Session {
         let rejected = |cause| SinkError::Rejected { index, cause };
         let Some(route) = planner.route(record).map_err(rejected)? else { return Ok(Step::Write(Vec::new(), None)) };
         let table = self.table(options, &route).await?;
-        let columns = self.tables.get(&*table).map(|destination| &destination.columns);
-        let has_column = |name: &str| columns.is_some_and(|columns| columns.contains_key(name));
+        let destination = self.tables.get(&*table);
+        let has_column = |name: &str| destination.is_some_and(|it| it.columns.contains_key(name));
         let mut plan = planner.plan(record, &table, has_column).map_err(rejected)?;
         if plan.is_skipped {
             return Ok(Step::Write(Vec::new(), (plan.action == Action::Truncate).then_some(Loss::SkippedTruncation)));
         }
-        let Some(columns) = columns else {
+        let Some(destination @ Destination { columns, .. }) = destination else {
             return match (options.creates_tables, plan.has_row()) {
                 (true, false) => Ok(Step::Write(Vec::new(), None)),
-                (true, true) => Ok(Step::Alter(plan.create_table(), None)),
+                (true, true) => Ok(Step::Alter(Alteration {
+                    table: Arc::clone(&table),
+                    statements: plan.create_table(),
+                    needs_lock: false,
+                    gap: None,
+                })),
                 (false, _) => {
                     let (setting, advice) = (planner.flavor.to_create, options.advice(&route));
                     Err(anyhow!("table {table} does not exist; create it, or set {setting}{advice}").into())
@@ -384,18 +481,16 @@ impl Session {
             let gap = planner.misspelling(name, &record.topic, &plan, has_column);
             gap.map(|gap| self.gaps.push(gap)).is_none()
         });
-        if let Some(Cell { column, .. }) = plan.cells.iter().find(|cell| !has_column(&cell.column)) {
-            if options.adds_columns && plan.has_row() {
-                let mut gap = plan.missed_defaults(|name| !has_column(name));
-                // A user who may not read the table gets the gap.
-                let (connection, any_row) = (&self.connection, format!("SELECT FROM {table} LIMIT 1"));
-                if gap.is_some()
-                    && matches!(connection.alone(connection.client.execute_typed(&any_row, &[])).await, Ok(0))
-                {
-                    gap = None;
-                }
-                return Ok(Step::Alter(plan.add_columns(|name| !has_column(name)), gap));
+        if options.alters_tables {
+            match self.evolve(options, &plan, destination).await {
+                Ok(None) => self.unfilled_columns.on_record(&table, record),
+                // The records before this one are written first.
+                _ if index > 0 => return Ok(Step::Wait),
+                Ok(Some(alteration)) => return Ok(Step::Alter(alteration)),
+                Err(error) => return Err(error.into()),
             }
+        }
+        if let Some(Cell { column, .. }) = plan.cells.iter().find(|cell| !has_column(&cell.column)) {
             let setting = planner.flavor.to_evolve;
             return Err(rejected(anyhow!("table {table} has no column {column}; add it, or set {setting}")));
         }

@@ -38,7 +38,7 @@ impl Sink for DebeziumSink {
         Setting::optional("field.exclude.list", Kind::List, "The fields to leave out, as field or topic:field."),
         Setting::with_default("delete.enabled", Kind::Boolean, "false", "Whether deletes are applied, or skipped."),
         statement::TRUNCATE,
-        Setting::with_default("schema.evolution", Kind::String, "none", "With basic, tables and columns are created."),
+        Setting::with_default("schema.evolution", Kind::String, "none", "With basic, tables are created and altered."),
         Setting::with_default("quote.identifiers", Kind::Boolean, "false", "Whether names keep their case."),
         Setting::optional("use.time.zone", Kind::String, "The zone of timestamp columns. By default, UTC."),
         Setting::optional("database.time_zone", Kind::String, "The old name of use.time.zone."),

@@ -1,12 +1,15 @@
-//! The statements that create a sink's table and add its columns.
+//! The statements that create and alter a sink's table.
 
 use vltava_connect_api::{Schema, Type, Value};
 
+use super::destination::MARK;
+use super::evolution::Change;
 use super::statement::{Cell, Plan, columns};
 use crate::postgres::values::logical;
 
 impl Plan<'_> {
-    pub(crate) fn create_table(&self) -> String {
+    /// For one transaction. It fails if the table exists, so it never marks another's table.
+    pub(crate) fn create_table(&self) -> Vec<String> {
         let define = |(index, cell): (usize, &Cell<'_>)| {
             let constraint = if cell.schema.is_some_and(|schema| !schema.optional) { " NOT NULL" } else { "" };
             let name = cell.sql_type();
@@ -16,27 +19,36 @@ impl Plan<'_> {
         };
         let mut definitions: Vec<_> = self.cells.iter().enumerate().map(define).collect();
         definitions.extend((self.key_count > 0).then(|| format!("PRIMARY KEY ({})", columns(self.keys()))));
-        format!("CREATE TABLE IF NOT EXISTS {} ({})", self.table, definitions.join(", "))
+        let create = format!("CREATE TABLE {} ({})", self.table, definitions.join(", "));
+        vec![create, format!("COMMENT ON TABLE {} IS '{MARK}'", self.table)]
     }
 
     /// New columns allow null, which the existing rows get.
-    pub(crate) fn add_columns(&self, is_missing: impl Fn(&str) -> bool) -> String {
-        let add = |cell: &Cell<'_>| format!("ADD COLUMN IF NOT EXISTS {} {}", cell.column, cell.sql_type());
-        let additions: Vec<_> = self.cells.iter().filter(|cell| is_missing(&cell.column)).map(add).collect();
-        format!("ALTER TABLE {} {}", self.table, additions.join(", "))
+    pub(crate) fn alter_table(&self, changes: &[Change]) -> String {
+        let clause = |change: &Change| match change {
+            Change::Add { column, sql_type } => format!("ADD COLUMN IF NOT EXISTS {column} {sql_type}"),
+            Change::Relax { column } => format!("ALTER COLUMN {column} DROP NOT NULL"),
+            Change::Widen { column, from, to } => {
+                // The direct cast keeps only 6 digits of a `real`, and 15 of a `double precision`.
+                let is_rounded = to.starts_with("numeric") && (from.starts_with("real") || from.starts_with("double"));
+                let step = if is_rounded { "::text" } else { "" };
+                format!("ALTER COLUMN {column} TYPE {to} USING {column}{step}::{to}")
+            }
+        };
+        format!("ALTER TABLE {} {}", self.table, changes.iter().map(clause).collect::<Vec<_>>().join(", "))
     }
 
-    /// The gap that [`Plan::add_columns`] leaves in a table with rows. A schema's default cannot fill it: it may have
-    /// been set after the column was added, and it is zero for an expression.
-    pub(crate) fn missed_defaults(&self, is_missing: impl Fn(&str) -> bool) -> Option<String> {
-        let has_default =
-            |cell: &&Cell<'_>| cell.is_captured && cell.schema.is_some_and(|schema| schema.default.is_some());
-        let names = self.cells.iter().filter(has_default).map(|cell| cell.column.as_str());
+    /// The gap that new columns leave in a table with rows, if the source's rows must or may have values in them. A
+    /// schema's default cannot fill it: it may have been set after the column was added, and it is zero for an expression.
+    pub(crate) fn unfilled_columns(&self, is_missing: impl Fn(&str) -> bool) -> Option<String> {
+        let is_filled =
+            |cell: &&Cell<'_>| cell.is_captured && cell.schema.is_some_and(|it| it.default.is_some() || !it.optional);
+        let names = self.cells.iter().filter(is_filled).map(|cell| cell.column.as_str());
         let names: Vec<_> = names.filter(|name| is_missing(name)).collect();
         (!names.is_empty()).then(|| {
             format!(
-                "the rows of table {} have null in the new columns {}, where the source's rows may have got a default \
-                 without a change event; copy these values, or update the source's rows",
+                "the rows of table {} have null in the new columns {}, where the source's rows may have got values \
+                 without a change event; an incremental snapshot of the source's table fills them",
                 self.table,
                 names.join(", ")
             )
@@ -45,7 +57,8 @@ impl Plan<'_> {
 }
 
 impl Cell<'_> {
-    fn sql_type(&self) -> String {
+    /// The type of a new column.
+    pub(crate) fn sql_type(&self) -> String {
         match self.schema {
             _ if self.is_epoch_time => "timestamp".to_owned(),
             // JSON would hold Debezium's dates and times as bare counts.

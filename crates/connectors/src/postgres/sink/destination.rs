@@ -26,14 +26,27 @@ const DESCRIBE: &str = "WITH RECURSIVE step(name, path, declared, type, modifier
     SELECT DISTINCT ON (name, path) name, declared, type, \
         CASE type WHEN 'money'::regtype::oid THEN scale(0::money::numeric) ELSE modifier END, arrays, \
         cardinality(path), (SELECT typname::text FROM pg_type WHERE oid = step.type AND typtype NOT IN ('c', 'e')), \
-        (SELECT attnotnull FROM pg_attribute WHERE attrelid = to_regclass($1) AND attname = step.name::name), \
-        (SELECT GENERATION FROM pg_attribute WHERE attrelid = to_regclass($1) AND attname = step.name::name) \
-    FROM (SELECT WHERE to_regclass($1) IS NOT NULL) found LEFT JOIN step ON true ORDER BY name, path, depth DESC";
+        attnotnull, GENERATION, format_type(atttypid, atttypmod), atthasdef, \
+        attnum = ANY ((SELECT indkey::int2[] FROM pg_index WHERE indrelid = to_regclass($1) AND indisprimary)::int2[]), \
+        (SELECT obj_description(to_regclass($1), 'pg_class')), \
+        (SELECT relkind = 'r' AND pg_has_role(relowner, 'USAGE') FROM pg_class WHERE oid = to_regclass($1)), \
+        (SELECT pg_get_userbyid(relowner) = current_user AND relchecks = 0 AND NOT relhastriggers \
+            FROM pg_class WHERE oid = to_regclass($1)) \
+    FROM (SELECT WHERE to_regclass($1) IS NOT NULL) found LEFT JOIN step ON true \
+    LEFT JOIN pg_attribute ON attrelid = to_regclass($1) AND attname = step.name::name \
+    ORDER BY name, path, depth DESC";
 
-/// What stands for `GENERATION`, from each version of the server on: `computed`, `identity` or null.
+/// The comment of a table that the sink has created.
+pub(crate) const MARK: &str = "Managed by Vltava";
+
+/// What stands for `GENERATION`, from each version of the server on: `computed`, `identity`, `default` or null.
 const GENERATION: [(i32, &str); 2] = [
-    (120_000, "CASE WHEN attgenerated <> '' THEN 'computed' WHEN attidentity = 'a' THEN 'identity' END"),
-    (100_000, "CASE WHEN attidentity = 'a' THEN 'identity' END"),
+    (
+        120_000,
+        "CASE WHEN attgenerated <> '' THEN 'computed' WHEN attidentity = 'a' THEN 'identity' \
+            WHEN attidentity = 'd' THEN 'default' END",
+    ),
+    (100_000, "CASE attidentity WHEN 'a' THEN 'identity' WHEN 'd' THEN 'default' END"),
 ];
 
 const FIRST_VERSION_WITH_JIT: i32 = 110_000;
@@ -46,6 +59,17 @@ pub(crate) struct Destination {
     pub(crate) columns: HashMap<String, Column>,
     /// The names of the types whose parsers may round in unknown ways, such as those of extensions.
     pub(crate) unchecked_types: BTreeSet<String>,
+    pub(crate) origin: Origin,
+}
+
+/// What the catalog says about who has created a table.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// Its comment contains [`MARK`], and the sink's user may alter it.
+    Marked,
+    /// The sink's user owns it, and it has no comment, check, foreign key or trigger.
+    Plain,
+    Foreign,
 }
 
 /// A column, or a member of a composite type.
@@ -62,6 +86,12 @@ pub(crate) struct Column {
     pub(crate) type_name: String,
     /// Whether the table's column is `NOT NULL`.
     pub(crate) is_required: bool,
+    /// The type of the table's column, as `format_type` prints it.
+    pub(crate) sql_type: String,
+    /// Whether the table fills the column if an insert leaves it out.
+    pub(crate) has_default: bool,
+    /// Whether it belongs to the primary key.
+    pub(crate) is_key: bool,
     pub(crate) generated: Option<Generated>,
     /// In order, if that type is a composite.
     pub(crate) members: Vec<Self>,
@@ -143,16 +173,20 @@ impl Catalog {
         let (mut columns, mut unchecked_types) = (HashMap::<String, Column>::new(), BTreeSet::new());
         for row in &rows {
             let Some(name) = row.try_get::<_, Option<&str>>(0)? else { continue };
+            let generation = row.try_get::<_, Option<&str>>(8)?;
             let mut column = Column {
+                sql_type: row.try_get(9)?,
+                has_default: generation.is_some() || row.try_get(10)?,
+                is_key: row.try_get::<_, Option<bool>>(11)?.unwrap_or(false),
                 type_name: row.try_get::<_, Option<String>>(6)?.unwrap_or_default(),
                 is_required: row.try_get::<_, Option<bool>>(7)?.unwrap_or(false),
                 ..Column::new(row.try_get(1)?, row.try_get(2)?, row.try_get(3)?, row.try_get(4)?)
             };
             let has_equality = !matches!(column.scalar, Scalar::Json | Scalar::BuiltIn | Scalar::UserDefined);
-            column.generated = match row.try_get::<_, Option<&str>>(8)? {
+            column.generated = match generation {
                 Some("identity") => Some(Generated::Identity),
-                Some(_) => Some(Generated::Computed { has_equality }),
-                None => None,
+                Some("computed") => Some(Generated::Computed { has_equality }),
+                _ => None,
             };
             if column.scalar == Scalar::UserDefined && !column.type_name.is_empty() {
                 unchecked_types.insert(column.type_name.clone());
@@ -167,12 +201,20 @@ impl Catalog {
                 parent.context("the catalog lists a member without its composite type")?.members.push(column);
             }
         }
-        Ok((!rows.is_empty()).then_some(Destination { columns, unchecked_types }))
+        let Some(row) = rows.first() else { return Ok(None) };
+        let is_true = |index| row.try_get::<_, Option<bool>>(index).map(|flag| flag == Some(true));
+        let (may_alter, is_plain) = (is_true(13)?, is_true(14)?);
+        let origin = match row.try_get::<_, Option<&str>>(12)? {
+            Some(comment) if may_alter && comment.contains(MARK) => Origin::Marked,
+            None if may_alter && is_plain => Origin::Plain,
+            _ => Origin::Foreign,
+        };
+        Ok(Some(Destination { columns, unchecked_types, origin }))
     }
 }
 
 impl Column {
-    fn new(declared_type: u32, base_type: u32, modifier: i32, array_levels: i32) -> Self {
+    pub(crate) fn new(declared_type: u32, base_type: u32, modifier: i32, array_levels: i32) -> Self {
         let digits = u32::try_from(modifier).map_or(MAX_FRACTION_DIGITS, |digits| digits.min(MAX_FRACTION_DIGITS));
         let base_type = Sql::from_oid(base_type);
         let bound_type = match base_type {
@@ -215,6 +257,9 @@ impl Column {
             scalar,
             type_name: String::new(),
             is_required: false,
+            sql_type: String::new(),
+            has_default: false,
+            is_key: false,
             generated: None,
             members: Vec::new(),
         }

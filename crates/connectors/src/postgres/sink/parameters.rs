@@ -42,6 +42,7 @@ pub(crate) const EPOCH_UNIT: Setting = Setting::with_default(
 );
 
 const ROUNDED: &str = "the column would round or cut the value";
+const REINTERPRETED: &str = "the column's type would not keep the string as it is written";
 const NOT_ISO: &str = "the string is not in the ISO 8601 form of the column's type";
 
 /// The settings of the conversion.
@@ -96,9 +97,13 @@ impl Rules {
                 self.count(count, TimeType::of(cell.schema).unwrap_or(configured), scalar)
             }
             None => {
+                self.require(!cell.is_captured || keeps_captured_text(&cell.value, shape, scalar), REINTERPRETED)?;
                 let converted = logical::convert(&cell.value, cell.schema, &column.type_name)?;
+                // The schema does not describe converted elements, which a text column gets as JSON.
+                let is_described = shape != Shape::Single || !matches!(converted, Some(Value::Array(_)));
                 let converted = converted.or_else(|| unknown_type_text(cell, column));
-                self.value(converted.as_ref().unwrap_or(&cell.value), cell.schema, shape, scalar)
+                let schema = cell.schema.filter(|_| is_described);
+                self.value(converted.as_ref().unwrap_or(&cell.value), schema, shape, scalar)
             }
         }?;
         match &parameter.text {
@@ -150,9 +155,8 @@ impl Rules {
 
     /// A string in PostgreSQL's syntax for the column.
     fn literal(&self, text: &str, shape: Shape, scalar: Scalar) -> anyhow::Result<String> {
-        use Scalar::{Boolean, BuiltIn, Bytes, Integer, Json, UserDefined};
-        if matches!(scalar, Boolean | Integer | Bytes | Json | BuiltIn | UserDefined | Scalar::Text { max_chars: None })
-        {
+        use Scalar::{Boolean, BuiltIn, Bytes, Json, UserDefined};
+        if matches!(scalar, Boolean | Bytes | Json | BuiltIn | UserDefined | Scalar::Text { max_chars: None }) {
             return Ok(text.to_owned());
         }
         map_elements(text, shape, &|text| Ok(self.string(text, scalar)?.into_element()?.unwrap_or_default()))
@@ -236,6 +240,7 @@ impl Rules {
                 let text = text.trim_ascii();
                 let is_word = !text.contains(|character: char| character.is_ascii_digit());
                 ensure!(is_word || Number::parse(text).is_some(), "the string is not a decimal number");
+                self.require(!has_ignored_prefix(text), REINTERPRETED)?;
                 return self.number(text.to_owned(), scalar);
             }
             Scalar::Money { scale } => {
@@ -245,6 +250,7 @@ impl Rules {
                 // In another locale's format, the last digits are the fraction.
                 let is_local = last_digits.is_some_and(|run| scale == 0 || run.len() <= scale as usize);
                 let number = Number::parse(&amount);
+                self.require(!has_ignored_prefix(&amount), REINTERPRETED)?;
                 self.require(number.map_or(is_local, |number| number.fits_scale(scale)), ROUNDED)?;
             }
             Scalar::Date | Scalar::Timestamp { .. } => match Moment::parse(text.trim_ascii()) {
@@ -263,7 +269,11 @@ impl Rules {
                 };
                 self.require(time.is_none_or(is_kept), ROUNDED)?;
             }
-            Scalar::Interval { modifier } => self.require(literal::interval_fits(text, modifier), ROUNDED)?,
+            Scalar::Interval { modifier } => {
+                let is_count = text.trim_ascii().parse::<f64>().is_ok_and(|count| count.is_normal());
+                self.require(!is_count, "a number has no unit of time")?;
+                self.require(literal::interval_fits(text, modifier), ROUNDED)?;
+            }
             Scalar::Boolean | Scalar::Bytes | Scalar::Json | Scalar::BuiltIn | Scalar::UserDefined => {}
         }
         Ok(text.to_owned().into())
@@ -394,6 +404,30 @@ impl ToSql for Parameter {
     }
 
     to_sql_checked!();
+}
+
+/// A plus sign or a leading zero, as in a telephone number or a postal code.
+fn has_ignored_prefix(text: &str) -> bool {
+    matches!(text.trim_start_matches('-').as_bytes(), [b'+', ..] | [b'0', b'0'..=b'9', ..])
+}
+
+/// Change capture writes numbers and booleans in one form. A string in another form is the content of a text column.
+fn keeps_captured_text(value: &Value, shape: Shape, scalar: Scalar) -> bool {
+    match (value, scalar) {
+        (Value::Array(items), _) if shape == Shape::Array => {
+            items.iter().all(|item| keeps_captured_text(item, Shape::Single, scalar))
+        }
+        _ if shape != Shape::Single => true,
+        (Value::String(text), Scalar::Boolean) => matches!(text.as_str(), "true" | "false"),
+        (Value::String(text), Scalar::Integer | Scalar::ObjectId) => {
+            text.parse::<i64>().is_ok_and(|number| number.to_string() == *text)
+        }
+        (Value::String(text), Scalar::Numeric { .. } | Scalar::Real | Scalar::Double) => {
+            let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
+            Number::parse(text.trim_ascii()).is_none() || text.trim_start_matches('-').split('.').all(is_digits)
+        }
+        _ => true,
+    }
 }
 
 /// With `include.unknown.datatypes`, a captured value of a type that Debezium lacks is PostgreSQL's text, as bytes.

@@ -1,7 +1,7 @@
 //! Debezium's logical types as the values that PostgreSQL reads.
 //!
-//! A value is converted only for a column of its own kind. Any other column takes it as its schema's base type, so a
-//! `bigint` column takes a timestamp's count and a `jsonb` column takes a struct.
+//! A value is converted for a column of its own kind, and for text. Any other column takes it as its schema's base type,
+//! so a `bigint` column takes a timestamp's count and a `jsonb` column takes a struct.
 
 use std::fmt::Write as _;
 
@@ -39,7 +39,7 @@ const MAX_BITS: usize = 83_886_080;
 const SOURCE_TYPE: &str = "__debezium.source.column.type";
 
 /// The built-in types that a schema does not tell apart without [`SOURCE_TYPE`].
-const PROPAGATED_TYPES: &str = "box cidr daterange inet int4range int8range jsonb lseg macaddr macaddr8 money numeric \
+pub(crate) const PROPAGATED_TYPES: &str = "box cidr daterange inet int4range int8range jsonb lseg macaddr macaddr8 money numeric \
     numrange oid path polygon tsrange tstzrange varbit";
 
 /// The value for a column, or for the elements of one, whose type has this name. `None` if it needs no conversion.
@@ -48,6 +48,11 @@ pub(crate) fn convert(value: &Value, schema: Option<&Schema>, type_name: &str) -
     let text = match (value, type_name) {
         (Value::Null, _) => None,
         (Value::Array(items), _) => return convert_items(items, schema, type_name),
+        // A string is its own text.
+        (Value::Int(_) | Value::Bytes(_) | Value::Object(_), "text" | "varchar" | "bpchar") => {
+            let Some(own) = schema.and_then(|schema| sql_type(schema, value)) else { return Ok(None) };
+            return convert(value, schema, own.split_once('(').map_or(&own, |(name, _)| name));
+        }
         (_, "date" | "time" | "timetz" | "timestamp" | "timestamptz" | "interval") => temporal(value, name)?,
         (Value::Object(fields), "numeric" | "money" | "float4" | "float8" | "int2" | "int4" | "int8")
             if name == "io.debezium.data.VariableScaleDecimal" =>

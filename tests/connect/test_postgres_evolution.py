@@ -1,0 +1,91 @@
+"""The sink's own tables follow the records' schemas. Other tables keep their columns, and refuse what would change."""
+
+import json
+
+import pytest
+from change_tables import debezium_sink
+from records import write_pairs
+from test_postgres import expect_rows
+
+from harness.connect import TIMEOUT
+from harness.processes import wait_for
+
+#: As a sink creates them for the first row.
+COLUMNS = """id integer NOT NULL, gone integer NOT NULL, old_name integer NOT NULL, maybe integer NOT NULL,
+    postcode integer NOT NULL, answer boolean NOT NULL, weight real NOT NULL, PRIMARY KEY (id)"""
+BEFORE = {
+    "id": ("int32", 1),
+    "gone": ("int32", 1),
+    "old_name": ("int32", 1),
+    "maybe": ("int32", 1),
+    "postcode": ("int32", 10115),
+    "answer": ("boolean", True),
+    "weight": ("float", 1234.567),
+}
+AFTER = {
+    "id": ("int64", 3_000_000_000),
+    "new_name": ("int32", 2),
+    "maybe": ("int32", None),
+    "postcode": ("string", "01067"),
+    "answer": ("string", "no"),
+    "weight": ("int64", 2**53 + 1),
+}
+
+
+def send(cluster, topic, *rows):
+    """Captured rows, out of their envelopes."""
+
+    def struct(name, row):
+        fields = [{"field": field, "type": kind, "optional": value is None} for field, (kind, value) in row.items()]
+        schema = {"type": "struct", "name": f"shop.public.t.{name}", "fields": fields}
+        return json.dumps({"schema": schema, "payload": {field: value for field, (_, value) in row.items()}}).encode()
+
+    write_pairs(cluster, topic, [(struct("Key", {"id": row["id"]}), struct("Value", row)) for row in rows])
+
+
+def evolving(database, topic, table):
+    return debezium_sink(database, topic, table) | {"schema.evolution": "basic"}
+
+
+def test_only_the_sinks_own_tables_are_relaxed_and_widened(make_worker, cluster, database, name):
+    database.sql(f"""CREATE TABLE own_unmarked ({COLUMNS});
+        CREATE TABLE other_commented ({COLUMNS}); COMMENT ON TABLE other_commented IS 'Ours';
+        CREATE TABLE other_default ({COLUMNS}, loaded timestamptz DEFAULT now());
+        CREATE TABLE other_checked ({COLUMNS}, CHECK (id > 0))""")
+    own, others = ["own_created", "own_unmarked"], ["other_commented", "other_default", "other_checked"]
+    send(cluster, name, BEFORE, AFTER)
+    worker = make_worker().start(*(evolving(database, name, table) for table in own + others))
+    for table in own:
+        rows = "1|1|1|1|10115|true|1234.567|\n3000000000||||01067|no|9007199254740993|2"
+        expect_rows(database, f"SELECT * FROM {table} ORDER BY id", rows)
+        gap = wait_for("the gap", lambda table=table: worker.task(table).get("last_gap"), TIMEOUT)
+        assert 'null in the new columns "new_name"' in gap["message"]
+    for table in others:
+        assert "would not keep the string" in worker.wait_for_failure(table)["trace"]
+        assert database.sql(f"SELECT id, pg_typeof(id), pg_typeof(postcode) FROM {table}") == "1|integer|integer"
+
+
+@pytest.mark.long
+def test_a_column_that_another_task_has_widened_is_not_narrowed(make_worker, cluster, database, name):
+    database.sql(f"CREATE TABLE {name} (id integer PRIMARY KEY, v integer)")
+    send(cluster, name, {"id": ("int32", 1), "v": ("int64", 3_000_000_000)})
+    waiting = f"SELECT 1 FROM pg_locks WHERE relation = '{name}'::regclass AND NOT granted"
+    with database.session() as other:
+        other.stdin.write(f"BEGIN; ALTER TABLE {name} ALTER v TYPE text; INSERT INTO {name} VALUES (2, '01');")
+        other.stdin.write("SELECT 1;\n")
+        other.stdin.flush()
+        other.stdout.readline()
+        make_worker().start(evolving(database, name, name))
+        wait_for("the sink's statement", lambda: database.sql(waiting), TIMEOUT)
+        other.communicate("COMMIT;")
+    expect_rows(database, f"SELECT * FROM {name} ORDER BY id", "1|3000000000\n2|01")
+
+
+@pytest.mark.long
+def test_a_renamed_key_waits_for_the_user(make_worker, cluster, database, name):
+    database.sql(f"CREATE TABLE {name} (old_id integer PRIMARY KEY); INSERT INTO {name} VALUES (1)")
+    send(cluster, name, {"id": ("int32", 2)})
+    worker = make_worker().start(evolving(database, name, name))
+    assert "rename the old column" in worker.wait_for_failure(name)["trace"]
+    database.sql(f"ALTER TABLE {name} RENAME old_id TO id")
+    expect_rows(database, f"SELECT * FROM {name} ORDER BY id", "1\n2")
