@@ -72,6 +72,14 @@ def test_records_are_encoded_decoded_and_searched(cluster, tmp_path, extension):
     assert success(cluster, "consume", topic, "-n", 1, "--format", "%v{hex}") == stored.hex()
     assert "value_schema_id" not in consumed(cluster, topic, "--raw")[0]
 
+    decoded, raw = (success(cluster, "consume", topic, "-o", "json", *options) for options in ([], ["--raw"]))
+    replay = ("produce", f"{topic}-copy", "--input", "json")
+    assert "--raw" in failure(cluster, *replay, lines=decoded)
+    success(cluster, *replay, lines=raw)
+    success(cluster, *replay, "--key-schema", f"{topic}-key", "--schema", f"{topic}-value", lines=decoded)
+    original, copy = ([(each.key(), each.value()) for each in topics.read(cluster, name)] for name in (topic, replay[1]))
+    assert copy == original * 2
+
 
 def test_logical_types_equal_fastavros_also_with_the_id_in_a_header(cluster, registry):
     topic = "cli-logical"

@@ -1,17 +1,22 @@
 //! `vltava produce`: writes values from the command line, or lines of standard input.
 
+mod replay;
 mod schemas;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use clap::Args;
+use clap::{Args, ValueEnum};
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use vltava_client::admin::ConfigResourceType;
-use vltava_client::{ApiError, ProducerConfig, ProducerRecord, RecordMetadata, Security, TransactionConfig};
+use vltava_client::{
+    ApiError, ProduceError, ProducerConfig, ProducerRecord, RecordMetadata, Security, TransactionConfig,
+};
 use vltava_protocol::batch::RecordHeader;
 use vltava_types::ErrorCode;
 
@@ -23,7 +28,7 @@ use crate::failures::together;
 use crate::input;
 use crate::text_file::UTF8_BOM;
 use crate::watchdog::Watchdog;
-use crate::writer::Writer;
+use crate::writer::{WriteError, Writer};
 
 #[derive(Debug, Args)]
 pub struct Produce {
@@ -31,6 +36,12 @@ pub struct Produce {
     topic: String,
     /// The values to write; each line of standard input if none is given.
     values: Vec<String>,
+    /// Read whole records from standard input, with their keys, headers, timestamps and partitions.
+    #[arg(short, long, value_enum, value_name = "FORMAT", conflicts_with_all = ["values", "key", "key_separator"])]
+    input: Option<Input>,
+    /// Choose partitions by key, instead of keeping those of --input.
+    #[arg(long, requires = "input", conflicts_with = "partition")]
+    repartition: bool,
     /// The key of every record.
     #[arg(short, long, conflicts_with = "key_separator")]
     key: Option<String>,
@@ -53,6 +64,12 @@ pub struct Produce {
     schemas: schemas::SchemaOptions,
     #[command(flatten)]
     common: Common,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Input {
+    /// The lines of `vltava consume --output json`, or of the console's export.
+    Json,
 }
 
 /// The records that were written to one partition.
@@ -99,6 +116,7 @@ pub async fn run(mut arguments: Produce, console: &mut Console<'_>) -> Outcome {
     let mut lines = arguments.values.is_empty().then(|| input::lines(None));
     let mut values = arguments.values.iter();
     let unit = if lines.is_some() { "line" } else { "value" };
+    let has_new_timestamps = Arc::new(AtomicBool::new(false));
     let send_all = async {
         for number in 1_u64.. {
             let value = match &mut lines {
@@ -113,17 +131,34 @@ pub async fn run(mut arguments: Produce, console: &mut Console<'_>) -> Outcome {
                 continue;
             }
             let place = move || format!("{unit} {number}");
-            let record =
-                record(&arguments, &headers, value).and_then(|record| encoder.encode(record)).with_context(place)?;
+            if number == 1 && lines.is_some() && arguments.input.is_none() && replay::is_exported(&value) {
+                console
+                    .complain("warning: each line becomes a value; to write exported records back, add --input json")?;
+            }
+            let record = match arguments.input {
+                None => record(&arguments, &headers, value).map(Some),
+                Some(Input::Json) => replayed(&arguments, &headers, &value, encoder.schemas()),
+            };
+            let Some(record) = record.with_context(place)? else { continue };
+            let record = encoder.encode(record).with_context(place)?;
             let (outcomes, pending) = (outcomes.clone(), watchdog.begin());
+            let (timestamp, has_new_timestamps) = (record.timestamp, Arc::clone(&has_new_timestamps));
             let taken = producer.produce(record, move |outcome| {
                 drop(pending);
+                if outcome.as_ref().is_ok_and(|stored| timestamp.is_some_and(|sent| sent != stored.timestamp)) {
+                    has_new_timestamps.store(true, Ordering::Relaxed);
+                }
                 // Bounded by the producer's buffer.
                 let _ = outcomes.send(outcome.with_context(place));
             });
-            taken
-                .await
-                .map_err(|error| anyhow::anyhow!("{}: cannot write to {}: {error}", place(), arguments.topic))?;
+            taken.await.map_err(|error| {
+                anyhow::anyhow!(
+                    "{}: cannot write to {}: {error}{}",
+                    place(),
+                    arguments.topic,
+                    advice(&error, &arguments)
+                )
+            })?;
             while let Ok(outcome) = results.try_recv() {
                 count(&mut written, outcome)?;
             }
@@ -154,6 +189,10 @@ pub async fn run(mut arguments: Produce, console: &mut Console<'_>) -> Outcome {
         console.complain(format_args!("vltava: {error:#}"))?;
     }
     sent.and(acknowledged).map_err(|error| anyhow::anyhow!("{error:#}{explanation}"))?;
+    if has_new_timestamps.load(Ordering::Relaxed) {
+        console
+            .complain("warning: the broker replaced the timestamps, because message.timestamp.type is LogAppendTime")?;
+    }
     let mut report = Report::new(&["topic", "partition", "records", "first_offset", "last_offset"]);
     for (partition, written) in written {
         let Written { records, first_offset, last_offset } = written;
@@ -166,6 +205,15 @@ pub async fn run(mut arguments: Produce, console: &mut Console<'_>) -> Outcome {
         ]);
     }
     arguments.common.show(&report, console)
+}
+
+fn advice(error: &WriteError, arguments: &Produce) -> &'static str {
+    match error {
+        WriteError::Record(ProduceError::NoSuchPartition { .. }) if arguments.partition.is_none() => {
+            "; add partitions with `vltava topics grow`, or choose them by key with --repartition"
+        }
+        _ => "",
+    }
 }
 
 /// A further line with the broker's message, because a record's error has only the code.
@@ -197,6 +245,19 @@ fn count(written: &mut BTreeMap<i32, Written>, outcome: anyhow::Result<RecordMet
 fn header(pair: &str) -> anyhow::Result<RecordHeader> {
     let (name, value) = pair.split_once('=').with_context(|| format!("header {pair:?} is not written NAME=VALUE"))?;
     Ok(RecordHeader { key: name.to_owned().into(), value: Some(value.to_owned().into()) })
+}
+
+/// `None` for a blank line.
+fn replayed(
+    arguments: &Produce,
+    headers: &[RecordHeader],
+    line: &[u8],
+    schemas: replay::Schemas,
+) -> anyhow::Result<Option<ProducerRecord>> {
+    let Some(mut record) = replay::parse(line, schemas)? else { return Ok(None) };
+    record.headers.extend_from_slice(headers);
+    let partition = arguments.partition.or(record.partition).filter(|_| !arguments.repartition);
+    Ok(Some(ProducerRecord { topic: arguments.topic.clone(), partition, ..record }))
 }
 
 fn record(arguments: &Produce, headers: &[RecordHeader], value: Vec<u8>) -> anyhow::Result<ProducerRecord> {

@@ -9,6 +9,7 @@ use vltava_schema::wire::Part;
 use vltava_schema::{Format, Json, Schema};
 use vltava_schema_client::{Client, Error, Serializer};
 
+use super::replay::Schemas;
 use crate::commands::Common;
 use crate::commands::registry::Registry;
 
@@ -62,6 +63,10 @@ impl SchemaOptions {
 }
 
 impl Encoder {
+    pub fn schemas(&self) -> Schemas {
+        Schemas { key: self.key.is_some(), value: self.value.is_some() }
+    }
+
     /// A blank line holds no JSON value.
     pub fn skips(&self, line: &[u8]) -> bool {
         self.value.is_some() && line.trim_ascii().is_empty()

@@ -1,0 +1,60 @@
+//! `vltava purge`: deletes a topic's oldest records.
+
+use anyhow::Context as _;
+use clap::Args;
+use serde_json::json;
+use vltava_admin::purge::{self, Plan};
+
+use super::report::Report;
+use super::{Common, Outcome};
+use crate::console::Console;
+use crate::place::{Place, place};
+
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// The topic. It keeps its configs, and its groups keep their offsets.
+    topic: String,
+    /// Only the records before this offset, time (2025-01-31T09:30:00Z; UTC without a zone) or age (7d).
+    #[arg(long, default_value = "end", value_name = "PLACE", value_parser = place, allow_hyphen_values = true)]
+    before: Place,
+    /// Only this partition.
+    #[arg(short, long)]
+    partition: Option<i32>,
+    /// Do it, instead of showing what would be done.
+    #[arg(long)]
+    execute: bool,
+    #[command(flatten)]
+    common: Common,
+}
+
+pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
+    let Arguments { topic, before, partition, execute, common } = arguments;
+    let failed = || format!("cannot purge {topic}");
+    let mut admin = common.admin(console).await?;
+    let Plan { topic_id, partitions } =
+        purge::plan(&mut admin, &topic, partition, before).await.with_context(failed)?;
+    let changed = partitions.iter().filter(|(_, change)| change.new != change.start);
+    let offsets = Vec::from_iter(changed.map(|(index, change)| (*index, change.new)));
+    if offsets.is_empty() {
+        console.complain("there are no such records")?;
+    } else if execute {
+        let ends = offsets.iter().map(|(index, offset)| ((topic.clone(), *index), *offset)).collect();
+        crate::losses::of_deletion(&mut admin, &ends, console).await?;
+        purge::apply(&mut admin, &topic, &topic_id, &offsets).await.with_context(failed)?;
+    } else {
+        console.complain("nothing is deleted without --execute")?;
+    }
+    let mut report = Report::new(&["topic", "partition", "old_start_offset", "new_start_offset", "deleted", "left"]);
+    for (index, change) in partitions {
+        let (deleted, left) = (change.new - change.start, change.end - change.new);
+        report.push(vec![
+            json!(topic),
+            json!(index),
+            json!(change.start),
+            json!(change.new),
+            json!(deleted),
+            json!(left),
+        ]);
+    }
+    common.show(&report, console)
+}
