@@ -30,8 +30,10 @@ DESCRIBE_QUORUM = 55
 #: The command lines of the commands that need arguments. Any other command runs without.
 ARGUMENTS = {
     "topics create": ["new other"], "topics grow": ["t --partitions 9"], "topics delete": ["doomed other"],
+    "topics show": ["t"],
     "produce": ["t x", "t", "t x --transactional-id id", "absent x"],
     "consume": ["t", "t --follow", "t --group reader", "t --queue q"],
+    "purge": ["t --execute"],
     "perf produce": ["t", "t --transaction-ms 10"], "perf consume": ["t"],
     "groups describe": ["g"], "groups members": ["g"], "groups reset": ["g --topic t --to earliest --execute"],
     "groups delete": ["g h"], "streams reset": ["application"],
@@ -73,10 +75,12 @@ KAFKA_TOOLS = {
     "kafka-console-consumer": "--topic t --timeout-ms 2000",
     "kafka-producer-perf-test": "--topic t --num-records 1 --record-size 1 --throughput -1",
     "kafka-consumer-perf-test": "--topic t --num-records 1 --timeout 2000",
+    "kafka-e2e-latency": "--topic t --num-records 1 --producer-acks all --record-size 1",
     "kafka-share-groups": "--list", "kafka-console-share-consumer": "--topic t --timeout-ms 2000",
     "kafka-share-consumer-perf-test": "--topic t --num-records 1 --timeout 2000", "kafka-streams-groups": "--list",
 }
-OTHER_KAFKA_TOOLS = {"kafka-storage", "kafka-server-start", "kafka-server-stop", "kafka-delegation-tokens"}
+OTHER_KAFKA_TOOLS = {"kafka-storage", "kafka-server-start", "kafka-server-stop", "kafka-delegation-tokens",
+                     "kafka-dump-log"}
 # These reach the brokers through the code of the console producer and consumer.
 OTHER_KAFKA_TOOLS |= {f"kafka-{schema}-console-{role}" for schema in ("avro", "protobuf", "json-schema")
                       for role in ("producer", "consumer")}
@@ -85,8 +89,9 @@ OTHER_KAFKA_TOOLS |= {f"kafka-{schema}-console-{role}" for schema in ("avro", "p
 def command_lines(path: tuple[str, ...] = ()) -> list[str]:
     """Every command that connects to a cluster, as `--help` lists them."""
     text = subprocess.run([binary(), *path, "--help"], capture_output=True, text=True, check=True).stdout
-    listed = re.search(r"^Commands:\n((?: .*\n)+)", text, re.MULTILINE)
-    names = re.findall(r"^  (\S+)", listed[1], re.MULTILINE) if listed else []
+    # The top level lists its commands by task.
+    listed = re.findall(r"^Commands:\n((?: .*\n)+)" if path else r"(?s)(.*)\nOptions:", text, re.MULTILINE)
+    names = re.findall(r"^  (\S+)", "".join(listed), re.MULTILINE)
     name = " ".join(path)
     connects = re.search(r"^ +(-b, )?--bootstrap-server", text, re.MULTILINE) and path[0] != "profile"
     own = [f"{name} {arguments}".strip() for arguments in ARGUMENTS.get(name, [""])] if connects else []
@@ -195,6 +200,9 @@ def test_a_lost_quorum(tmp_path, lines):
             assert reader.stdout.readline().endswith(" kept\n")
             assert LOST in reader.stderr.readline()
             assert "still trying" in reader.stderr.readline() and reader.poll() is None
+    shown = results.pop("topics show t")
+    assert (shown.returncode, shown.stderr.count(LOST)) == (1, 1), shown
+    assert [row["log_end_offset"] for row in json.loads(shown.stdout)["partitions"]] == [None, None]
     for line, done in results.items():
         assert (done.stdout if line == "doctor" else done.stderr).count(LOST) == 1, done
         assert done.returncode in (0, 1) and len(done.stderr.splitlines()) <= 3, done

@@ -69,6 +69,7 @@ def test_every_login_serves_admin_transactions_and_groups(every_login, tmp_path,
     ("kafka-console-consumer {} --topic tools --from-beginning --max-messages 1", "first"),
     ("kafka-producer-perf-test {} --topic tools --num-records 5 --record-size 9 --throughput -1", "5 records sent"),
     ("kafka-consumer-perf-test {} --topic tools --num-records 1 --timeout 60000", "nMsg.sec"),
+    ("kafka-e2e-latency {} --topic tools --num-records 2 --producer-acks all --record-size 9", "Avg latency"),
     ("perf produce tools {} --records 5", "5 records sent"),
     ("users list {}", "alice"),
 ])

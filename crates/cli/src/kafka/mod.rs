@@ -16,6 +16,8 @@ mod console_share_consumer;
 mod consumer_groups;
 pub(crate) mod consumer_perf_test;
 mod delete_records;
+mod dump_log;
+mod e2e_latency;
 mod exceptions;
 mod features;
 mod formatters;
@@ -111,6 +113,8 @@ tools! {
     ProtobufConsoleConsumer = "kafka-protobuf-console-consumer",
     JsonSchemaConsoleProducer = "kafka-json-schema-console-producer",
     JsonSchemaConsoleConsumer = "kafka-json-schema-console-consumer",
+    DumpLog = "kafka-dump-log",
+    E2eLatency = "kafka-e2e-latency",
 }
 
 impl Tool {
@@ -176,6 +180,8 @@ pub async fn run(tool: Tool, arguments: &[String], console: &mut Console<'_>) ->
         Tool::ShareGroups => share_groups::run(arguments, console).await,
         Tool::ConsoleShareConsumer => console_share_consumer::run(arguments, console).await,
         Tool::ShareConsumerPerfTest => share_consumer_perf_test::run(arguments, console).await,
+        Tool::DumpLog => dump_log::run(arguments, console),
+        Tool::E2eLatency => e2e_latency::run(arguments, console).await,
         Tool::StreamsGroups => streams_groups::run(arguments, console).await,
     };
     match outcome {
