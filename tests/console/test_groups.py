@@ -50,6 +50,34 @@ def test_lag_in_records_and_time_and_a_reset_with_preview(page, cluster, broker)
     assert all(offset < 0 for offset in committed(cluster, NAME, "lag", 2))
 
 
+def test_one_record_of_one_partition_is_skipped(page, cluster, broker, tmp_path):
+    create_topic(cluster, "poison", 3)
+    produce(cluster, "poison", ({"value": "x", "partition": index % 3} for index in range(30)))
+    commit(cluster, "poison", "poison", [5, 5, 5])
+    visit(page, broker, "group?name=poison")
+    click(page, "Reset offsets")
+    form = page.get_by_role("dialog")
+    for partitions, target, number, cause in [
+        ("1", "An offset", "+1", 'choose "Shift by"'),
+        ("1", "An offset", "1,5", "whole number"),
+        ("1", "An offset", "1700000000000", "past the end of every partition"),
+        ("one", "Shift by", "+1", "as numbers"),
+        ("3", "Shift by", "+1", "3"),
+    ]:
+        form.get_by_label("Partitions").fill(partitions)
+        form.get_by_label("Reset to").select_option(target)
+        form.get_by_label("Number").fill(number)
+        click(form, "Preview")
+        expect(form.get_by_role("alert")).to_contain_text(cause)
+    form.get_by_label("Partitions").fill("1")
+    click(form, "Preview")
+    expect(row(form, "poison-")).to_have_text(["poison-1", "5", "6", "+1", "4"])
+    page.screenshot(path=tmp_path / "preview.png")
+    click(form, "Reset offsets")
+    expect(form).to_have_count(0)
+    assert committed(cluster, "poison", "poison", 3) == [5, 6, 5]
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
 def test_members_are_shown_and_prevent_a_reset(page, cluster, broker, protocol):

@@ -94,7 +94,7 @@ def test_a_queue_is_created_redriven_without_its_page_reset_and_deleted(page, ne
     expect(page.get_by_text("Created dead-letter topic dlq.workers")).to_be_visible()
     expect(page.get_by_role("button", name="Redrive")).to_be_visible()
     click(page, "Configure")
-    form.get_by_label("Lock (ms)").fill("55000")
+    form.get_by_label("Lock").fill("55s")
     click(form, "Save")
     expect(row(page, "read_committed")).to_have_text(["3", "55 s", "none", "read_committed", "dlq.workers"])
 

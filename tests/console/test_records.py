@@ -8,8 +8,9 @@ import pytest
 from playwright.sync_api import expect
 
 from console.pages import click, first_record, numbers, offsets, request, visit
+from harness.commands import vltava
 from harness.processes import wait_for
-from harness.topics import create_topic, produce
+from harness.topics import consume, create_topic, produce
 
 MARKUP = '<script>alert("script")</script><img src=x onerror=alert("image")>'
 NUMBERS = '{"id":9223372036854775807,"odd":9007199254740993,"price":0.10000000000000000001,"none":[]}'
@@ -49,6 +50,21 @@ def test_markup_stays_text_and_numbers_stay_exact_in_the_page_and_the_export(pag
 
     page.get_by_label("Show as").select_option("Hex")
     expect(keys.nth(1)).to_contain_text("3d 31 2b 31")
+
+
+def test_an_export_of_the_newest_records_is_written_back_in_order(page, cluster, broker):
+    for topic in ("exported", "replayed"):
+        create_topic(cluster, topic)
+    produce(cluster, "exported", [{"key": b"\xff", "value": "\ufeffa\r\n", "headers": [("h", b"\xfe"), ("n", None)]},
+                                  {"key": "", "value": b"\x80" * 100_000}, {"key": b"\xff", "value": None}])
+    visit(page, broker, "topic?name=exported")
+    expect(offsets(page)).to_have_text(["2", "1", "0"])
+    with page.expect_download() as download:
+        click(page, "Export")
+    vltava(cluster, "produce", "replayed", "--input", "json", input=download.value.path().read_text())
+    original, copy = ([(record.key(), record.value(), record.headers(), record.timestamp())
+                       for record in consume(cluster, topic, 3)] for topic in ("exported", "replayed"))
+    assert copy == original
 
 
 @pytest.mark.long

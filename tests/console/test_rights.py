@@ -44,7 +44,8 @@ def test_a_read_only_console_refuses_every_change_and_offers_none(page, new_clus
         ]:
             visit(page, broker, route)
             expect(page.get_by_role("main")).to_contain_text(text)
-            assert set(page.get_by_role("main").get_by_role("button").all_inner_texts()) <= harmless | {"Cancel"}, route
+            buttons = page.get_by_role("main").get_by_role("button").and_(page.locator(":not(.sort)"))
+            assert set(buttons.all_inner_texts()) <= harmless | {"Cancel"}, route
     expect(page.get_by_text("Read-only")).to_be_visible()
 
 

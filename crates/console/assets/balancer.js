@@ -4,9 +4,8 @@ import { get, post } from "./api.js";
 import { verbatim } from "./changes.js";
 import { h, render } from "./dom.js";
 import { bytes, count, duration, plural, sentence, some } from "./format.js";
-import {
-  badge, brokerChip, card, changeButton, heading, href, live, notice, pagedTable, table, tabs, tile, toast, topicLink,
-} from "./widgets.js";
+import { by, table } from "./tables.js";
+import { badge, brokerChip, card, changeButton, heading, href, live, notice, tabs, tile, toast, topicLink } from "./widgets.js";
 
 const STATUS_MS = 1000;
 /** The controller makes a new plan for each request. */
@@ -21,7 +20,7 @@ const MOVE_COLUMNS = {
   Reason: ({ reason }) => badge(reason, reason === "repair" && "warn"),
   From: ({ from }) => chips(from),
   To: ({ to }) => chips(to),
-  "#Size": (move) => bytes(move.bytes),
+  "#Size": by((move) => move.bytes, bytes),
 };
 
 export function balancerPage(view) {
@@ -31,7 +30,7 @@ export function balancerPage(view) {
     render(actions, status && may_change && pauseButton(status, summary.refresh));
     sections.hidden = !status;
     if (!status) return h("p.empty", "This cluster has no balancer. Finalize its upgrade with ", h("code", "vltava features upgrade"), ".");
-    render(details, statusDetails(view, status, summary.refresh));
+    render(details, statusDetails(status));
     return [status.is_paused && notice("the balancer is paused: moves in progress go on, and no other starts"), tiles(status)];
   });
   const details = h("div.stack");
@@ -55,37 +54,39 @@ function tiles(status) {
     tile("Time left", duration(status.remaining_ms), "at the current rate"));
 }
 
-function statusDetails(view, { obstacles, running, brokers }, refresh) {
+function statusDetails({ obstacles, running, brokers }) {
   return [
     obstacleNotices(obstacles),
-    card("Moves in progress", pagedTable(view, refresh, running, {
+    card("Moves in progress", table(running, {
       ...MOVE_COLUMNS,
-      Copied: progress,
-      "Time left": ({ obstacle, remaining_ms }) => (obstacle ? h("span", badge("Stalled", "warn"), " ", obstacle) : duration(remaining_ms)),
+      Copied: { cell: progress, value: (move) => (move.bytes ? move.copied_bytes / move.bytes : null) },
+      "Time left": {
+        cell: ({ obstacle, remaining_ms }) => (obstacle ? h("span", badge("Stalled", "warn"), " ", obstacle) : duration(remaining_ms)),
+        value: ({ obstacle, remaining_ms }) => (obstacle ? `Stalled ${obstacle}` : remaining_ms),
+      },
     }, "Nothing is being moved.")),
     card("Brokers", table(brokers, {
       Broker: ({ id, rack }) => h("span.row", h("a", { href: href("broker", { id: String(id) }) }, brokerChip(id)), rack && badge(rack)),
       Condition: ({ condition, dead_in_ms }) =>
         h("span.row", badge(condition, TONES[condition]), dead_in_ms != null && h("span.muted", `dead in ${duration(dead_in_ms)}`)),
-      "#Replicas": ({ replicas }) => count(replicas),
-      "#Stored": (broker) => bytes(broker.bytes),
-      "#Fullest disk": ({ disk_percent }) => (disk_percent == null ? null : `${disk_percent} %`),
-    })),
+      "#Replicas": by(({ replicas }) => replicas, count),
+      "#Stored": by((broker) => broker.bytes, bytes),
+      "#Fullest disk": by((broker) => broker.disk_percent, (percent) => (percent == null ? null : `${percent} %`)),
+    }, null, { id: "brokers" })),
   ];
 }
 
 function planTab(view) {
-  const content = live(view, PLAN_MS, async () => {
+  return live(view, PLAN_MS, async () => {
     const plan = await get("balancer/plan", {}, view.signal);
     return [
       obstacleNotices(plan.obstacles),
-      card("What continuous mode would move next", pagedTable(view, content.refresh, plan.moves, MOVE_COLUMNS, "No move is planned.")),
+      card("What continuous mode would move next", table(plan.moves, MOVE_COLUMNS, "No move is planned.")),
       plan.total > 0 && h("p.muted", `${plural(plan.total, "move")}, with ${bytes(plan.bytes)} to copy.`,
         plan.moves.length < plan.total && ` The first ${count(plan.moves.length)} are shown.`,
         plan.is_partial && " More follow when these are complete."),
     ];
   });
-  return content;
 }
 
 function obstacleNotices(obstacles) {

@@ -4,9 +4,8 @@ import { get, post } from "./api.js";
 import { configsTab } from "./configs.js";
 import { h, render } from "./dom.js";
 import { UNKNOWN, bytes, count, time } from "./format.js";
-import {
-  badge, brokerChip, brokerColor, button, field, heading, href, live, notice, pagedTable, select, table, tabs, tile,
-} from "./widgets.js";
+import { by, table } from "./tables.js";
+import { badge, brokerChip, brokerColor, button, field, heading, href, live, notice, select, tabs, tile } from "./widgets.js";
 
 const IDLE = { leaders: 0, replicas: 0, inSync: 0 };
 
@@ -30,10 +29,13 @@ export function brokerTable({ cluster: { brokers, quorum, load, partitions }, is
       h("span.row", brokerChip(id), h("a.name", { href: href("broker", { id: String(id) }) }, address), rack && badge(rack)),
     State: ({ id, live }) => isQuorumLost ? badge("Unknown") : h("span.row",
       live ? badge("Up", "good") : badge("Down", "bad"), quorum?.leader === id && badge("Controller", "accent")),
-    Leaders: ({ id }) => h("span.row",
-      h("progress", { class: brokerColor(id), max: partitions || 1, value: of(id).leaders, "aria-hidden": "true" }),
-      count(of(id).leaders)),
-    "#In sync": ({ id }) => `${count(of(id).inSync)} of ${count(of(id).replicas)}`,
+    Leaders: {
+      cell: ({ id }) => h("span.row",
+        h("progress", { class: brokerColor(id), max: partitions || 1, value: of(id).leaders, "aria-hidden": "true" }),
+        count(of(id).leaders)),
+      value: ({ id }) => of(id).leaders,
+    },
+    "#In sync": { cell: ({ id }) => `${count(of(id).inSync)} of ${count(of(id).replicas)}`, value: ({ id }) => of(id).inSync },
     ...columns,
   });
 }
@@ -85,10 +87,10 @@ function storageTab(view) {
     return h("div.card", table(directories, {
       "Log directory": ({ path }) => h("code", path),
       State: ({ error }) => (error ? badge(`Offline: ${error}`, "bad") : badge("Online", "good")),
-      "#Replicas": ({ error, replicas }) => (error ? null : count(replicas)),
-      "#Stored": ({ error, size }) => (error ? null : bytes(size)),
-      "#Free": ({ usable }) => bytes(usable),
-      "#Volume": ({ total }) => bytes(total),
+      "#Replicas": by(({ error, replicas }) => (error ? null : replicas), count),
+      "#Stored": by(({ error, size }) => (error ? null : size), bytes),
+      "#Free": by(({ usable }) => usable, bytes),
+      "#Volume": by(({ total }) => total, bytes),
     }, "The broker reports no log directory."));
   });
 }
@@ -102,7 +104,7 @@ function stoppingTab(view) {
       harms.length + gaps.length === 0 &&
         notice(`broker ${id} can stop: no topic would suffer, and the quorum keeps its majority`, "good"),
       gaps.map((gap) => notice(gap)),
-      harms.length > 0 && h("div.card", pagedTable(view, answer.refresh, harms, { "After a stop": (harm) => harm })),
+      harms.length > 0 && h("div.card", table(harms, { "After a stop": (harm) => harm })),
       h("p.muted", "The answer of ", h("code", `vltava brokers can-stop ${id}`), ` at ${time(Date.now()).slice(0, 19)}.`),
     ];
   });

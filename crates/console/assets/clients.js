@@ -3,7 +3,8 @@
 import { get } from "./api.js";
 import { h } from "./dom.js";
 import { UNKNOWN, bytes, compact, count, duration, sentence, time } from "./format.js";
-import { heading, href, live, notice, pagedTable } from "./widgets.js";
+import { table } from "./tables.js";
+import { heading, href, live, notice } from "./widgets.js";
 
 const minute = (ms) => time(ms).slice(5, 16);
 const lines = (first, second) => [h("div", first), h("div.muted", second)];
@@ -29,15 +30,30 @@ export function clientsPage(view) {
   const { topic } = view.parameters;
   const list = live(view, 5000, async () => {
     const { clients, warnings } = await get("clients", topic ? { topic } : {}, view.signal);
-    return [warnings.map((warning) => notice(sentence(warning))), h("div.card", pagedTable(view, list.refresh, clients, {
+    return [warnings.map((warning) => notice(sentence(warning))), h("div.card", table(clients, {
       Client: (row) => lines(h("span.name", row.client_id || "(no id)"), row.software ?? UNKNOWN),
       User: (row) => lines(row.user, row.address),
       Activity: activity,
-      "#Connections": (row) => lines(count(row.connections), `${compact(row.total.new_connections)} opened`),
-      "#Requests": (row) => lines(`${compact(row.per_second.requests)}/s`, compact(row.total.requests)),
-      "#In": (row) => lines(`${bytes(row.per_second.bytes_in)}/s`, bytes(row.total.bytes_in)),
-      "#Out": (row) => lines(`${bytes(row.per_second.bytes_out)}/s`, bytes(row.total.bytes_out)),
-      "#Peak": (row) => row.peak_at_ms && lines(`${bytes(row.peak_bytes_per_second)}/s`, minute(row.peak_at_ms)),
+      "#Connections": {
+        cell: (row) => lines(count(row.connections), `${compact(row.total.new_connections)} opened`),
+        value: (row) => row.connections,
+      },
+      "#Requests": {
+        cell: (row) => lines(`${compact(row.per_second.requests)}/s`, compact(row.total.requests)),
+        value: (row) => row.per_second.requests,
+      },
+      "#In": {
+        cell: (row) => lines(`${bytes(row.per_second.bytes_in)}/s`, bytes(row.total.bytes_in)),
+        value: (row) => row.per_second.bytes_in,
+      },
+      "#Out": {
+        cell: (row) => lines(`${bytes(row.per_second.bytes_out)}/s`, bytes(row.total.bytes_out)),
+        value: (row) => row.per_second.bytes_out,
+      },
+      "#Peak": {
+        cell: (row) => row.peak_at_ms && lines(`${bytes(row.peak_bytes_per_second)}/s`, minute(row.peak_at_ms)),
+        value: (row) => row.peak_bytes_per_second,
+      },
     }, topic ? "No client has written or read this topic since the brokers started." : "No client has connected."))];
   });
   return [topic ? heading(topic, { parent: "Clients" }) : heading("Clients"), list];

@@ -1,7 +1,8 @@
 // The table of a topic's or a broker's configs.
 
 import { h } from "./dom.js";
-import { badge, changeButton, dialog, field, filter, live, table, toast } from "./widgets.js";
+import { table } from "./tables.js";
+import { badge, changeButton, dialog, field, live, toast } from "./widgets.js";
 
 /**
  * `load()` gives the configs, and `change(config, value, form)` sets one, or with null removes its override. `resets` says
@@ -27,7 +28,7 @@ export function configsTab(view, { load, change, resets, fields }) {
       action: "Save",
       content: [
         config.documentation && h("p.muted", config.documentation),
-        field("Value", h("input", { name: "value", value: config.value, ...attributes })),
+        field("Value", h("input", { name: "value", value: config.value, ...attributes }), unitHint(config)),
         fields?.(config),
       ],
       submit: (form) => submit(config, form.value, form),
@@ -41,19 +42,24 @@ export function configsTab(view, { load, change, resets, fields }) {
   });
   const list = live(view, 0, async () => {
     const all = (configs ??= (await load()).configs);
-    const wanted = (view.parameters.q ?? "").trim().toLowerCase();
-    return h("div.card.configs", table(all.filter((config) => config.name.includes(wanted)), {
+    return h("div.card.configs", table(all, {
       Name: ({ name, documentation }) => [
         h("span", { title: documentation }, name), documentation?.startsWith("Has no effect") && [" ", badge("no effect")],
       ],
-      Value: ({ value, sensitive }) => (sensitive ? h("em.muted", "hidden") : value ? h("code", value) : null),
+      Value: ({ value, text, sensitive }) =>
+        (sensitive ? h("em.muted", "hidden") : value ? [text && `${text} `, h("code", { class: text && "muted" }, value)] : null),
       Source: ({ source }) => badge(source, source in resets && "accent"),
       "#": (config) => h("span.row.actions", config.scopes && [
         config.source in resets && changeButton("Reset", () => reset(config), { "aria-label": `Reset ${config.name}` }),
         !config.read_only && config.scopes.length > 0 &&
           changeButton("Edit", () => edit(config), { "aria-label": `Edit ${config.name}` }),
       ]),
-    }, "No config matches."));
+    }, null, { noun: "configs", size: Infinity }));
   });
-  return [h("div.row", filter(view, "Filter configs", list.refresh)), list];
+  return list;
+}
+
+function unitHint({ name, text }) {
+  const examples = /[.](ms|seconds|minutes|hours)$/.test(name) ? "30s, 12h or 7d" : /[.]bytes$/.test(name) && "500MB or 1GiB";
+  return [text && `Now ${text}.`, examples && `A number, or a value such as ${examples}.`].filter(Boolean).join(" ");
 }

@@ -2,8 +2,9 @@
 
 import { h, render } from "./dom.js";
 import { sentence } from "./format.js";
-import { changeButton, dialog, failure, field, heading, href, select, stateBadge, table, toast } from "./widgets.js";
-import { ask, formatConfig, lastError, lastProgress, liveFromWorker, lossBadges, parseConfig } from "./worker.js";
+import { previewTable, table } from "./tables.js";
+import { changeButton, dialog, failure, field, heading, href, select, stateBadge, toast } from "./widgets.js";
+import { ask, formatConfig, lastError, liveFromWorker, lossBadges, parseConfig, progressColumn } from "./worker.js";
 
 export function connectPage(view) {
   const actions = h("div.row");
@@ -21,7 +22,7 @@ export function connectPage(view) {
       State: ({ connector }) => stateBadge(connector.state),
       Tasks: ({ tasks }) =>
         (tasks.length ? tasks.map((task) => [h("div.row", `Task ${task.id}`, stateBadge(task.state)), lossBadges(task)]) : null),
-      "Last progress": ({ tasks }) => lastProgress(tasks),
+      "Last progress": progressColumn(({ tasks }) => tasks),
       "Last error": ({ connector, tasks }) => [connector, ...tasks].map(lastError).find(Boolean),
     }, "The worker has no connectors."))];
   });
@@ -69,9 +70,9 @@ function createConnector({ plugins }) {
 }
 
 function settingsReference(settings) {
-  return h("details", h("summary", "Settings of this plugin"), h("div.preview", table(settings, {
+  return h("details", h("summary", "Settings of this plugin"), previewTable(settings, {
     Name: ({ name }) => h("code", name),
     Default: ({ default_value }) => (default_value ? h("code", default_value) : null),
     Meaning: ({ documentation }) => documentation,
-  }, "The plugin describes none.")));
+  }, "The plugin describes none."));
 }

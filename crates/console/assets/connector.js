@@ -3,10 +3,9 @@
 import { h, render } from "./dom.js";
 import { UNKNOWN, count, sentence } from "./format.js";
 import { indented, isJson, layOut } from "./payload.js";
-import {
-  changeButton, checkbox, dialog, field, heading, href, stateBadge, table, tabs, tile, toast, topicLink,
-} from "./widgets.js";
-import { ask, formatConfig, lastError, lastGap, lastProgress, liveFromWorker, parseConfig } from "./worker.js";
+import { by, table } from "./tables.js";
+import { changeButton, checkbox, dialog, field, heading, href, stateBadge, tabs, tile, toast, topicLink } from "./widgets.js";
+import { ask, formatConfig, lastError, lastGap, liveFromWorker, parseConfig, progressColumn } from "./worker.js";
 
 export function connectorPage(view) {
   const name = (view.parameters.name ??= "");
@@ -94,12 +93,12 @@ function tasksTab(view) {
       Task: ({ id }) => `Task ${id}`,
       State: ({ state }) => stateBadge(state),
       Worker: (task) => task.worker_id,
-      "Last progress": (task) => lastProgress([task]),
+      "Last progress": progressColumn((task) => [task]),
       "Last error": lastError,
       // Kafka's worker reports none of these.
       ...(status.tasks.some(({ gaps }) => gaps != null) && {
-        "#Skipped records": ({ skipped_records }) => count(skipped_records),
-        "#Gaps": ({ gaps }) => count(gaps),
+        "#Skipped records": by(({ skipped_records }) => skipped_records, count),
+        "#Gaps": by(({ gaps }) => gaps, count),
         "Last gap": lastGap,
       }),
       "#": ({ id }) => h("span.row.actions",

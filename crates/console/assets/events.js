@@ -3,8 +3,9 @@
 import { get } from "./api.js";
 import { h, render } from "./dom.js";
 import { plural, time } from "./format.js";
+import { table } from "./tables.js";
 import { parseTime } from "./times.js";
-import { badge, brokerChip, failure, field, heading, href, live, notice, table } from "./widgets.js";
+import { badge, brokerChip, failure, field, heading, href, live, notice } from "./widgets.js";
 
 const FILTERS = ["since", "until", "topic", "group", "broker", "kind"];
 
@@ -22,7 +23,7 @@ export function eventsPage(view) {
         Kind: (event) => badge(event.kind, event.is_warning ? "warn" : ""),
         Event: ({ text, omitted_before: omitted }) => h("span.event", text,
           omitted > 0 && h("span.muted", ` (after ${plural(omitted, "similar event")} left out)`)),
-      }, "No event matches, among those that you may describe."), earlier),
+      }, "No event matches, among those that you may describe.", { size: Infinity }), earlier),
       dropped.map(([category, until]) => h("p.muted", `The ${category} events up to ${time(until)} were dropped to make room.`)),
     ];
   });

@@ -4,10 +4,11 @@ import { get, post } from "./api.js";
 import { offered, previewDialog } from "./changes.js";
 import { h } from "./dom.js";
 import { UNKNOWN, count, duration, plural, some, time } from "./format.js";
+import { by, pageQuery, previewTable, table } from "./tables.js";
 import { parseTime, timeField } from "./times.js";
 import {
-  brokerChip, card, changeButton, dialog, field, filter, groupLink, heading, href, integer, live, notice, pagedTable, pager,
-  select, stateBadge, table, tile, toast, topicLink,
+  brokerChip, card, changeButton, dialog, field, groupLink, heading, href, integer, live, notice, position, select, stateBadge,
+  tile, toast, topicLink,
 } from "./widgets.js";
 
 /** Each look at retention or the history logs in again, and may be denied. The audit log records both. */
@@ -15,21 +16,22 @@ const RETENTION_MS = 30_000;
 
 export const PLACES = [["earliest", "Earliest"], ["latest", "Latest"], ["offset", "An offset"], ["time", "A time"]];
 
+export const TOPICS_COLUMN = { cell: ({ topics }) => some(topics) || null, value: ({ topics }) => topics.join(", ") || null };
+
 export function groupsPage(view) {
   const list = live(view, 2000, async () => {
-    const { q = "", page } = view.parameters;
-    const found = await get("groups", { q, page: page || 0, queues: true }, view.signal);
+    const found = await get("groups", { ...pageQuery(view), queues: true }, view.signal);
     return [found.warnings.map((warning) => notice(warning)), h("div.card", table(found.groups, {
       Name: (group) => groupLink(group),
       State: (group) => stateBadge(group.state),
       Kind: (group) => group.kind,
-      Topics: (group) => some(group.topics) || UNKNOWN,
+      Topics: TOPICS_COLUMN,
       Coordinator: (group) => brokerChip(group.coordinator),
-      "#Lag in records": (group) => count(group.lag),
-      "#Lag in time": (group) => duration(group.lag_ms),
-    }, q ? "No group matches." : "There are no groups yet."), pager(view, found.page, list.refresh))];
+      "#Lag in records": by((group) => group.lag, count),
+      "#Lag in time": by((group) => group.lag_ms, duration),
+    }, "There are no groups yet.", { noun: "groups", remote: { page: found.page, reload: list.refresh } }))];
   });
-  return [heading("Groups"), h("div.row", filter(view, "Filter groups", list.refresh)), list];
+  return [heading("Groups"), list];
 }
 
 export function groupPage(view) {
@@ -59,13 +61,16 @@ export function groupPage(view) {
         group.has_offsets && tile("Lag in records", count(lag), `in ${plural(partitions.length, "partition")}`),
         group.has_offsets && tile("Lag in time", duration(lag_ms), "age of the oldest unread record"),
         group.has_offsets && retentionTiles(retention)),
-      group.has_offsets && card("Offsets", pagedTable(view, content.refresh, partitions, {
+      group.has_offsets && card("Offsets", table(partitions, {
         Topic: (row) => topicLink(row.topic),
         "#Partition": (row) => row.partition,
-        "#Committed": (row) => row.offset && h("a", { href: unread(row), title: "Read from here" }, count(row.offset)),
-        "#High watermark": (row) => count(row.end),
-        "#Lag in records": (row) => count(row.lag),
-        "#Lag in time": (row) => duration(row.lag_ms),
+        "#Committed": {
+          cell: (row) => row.offset && h("a", { href: unread(row), title: "Read from here" }, count(row.offset)),
+          value: (row) => row.offset,
+        },
+        "#High watermark": by((row) => row.end, count),
+        "#Lag in records": by((row) => row.lag, count),
+        "#Lag in time": by((row) => row.lag_ms, duration),
         Client: (row) => row.client,
       }, "The group has no offsets.")),
       membersCard("group", group.members, { "Instance id": (member) => member.instance }),
@@ -84,7 +89,7 @@ export function historyCard(view, name) {
       table(events, {
         Time: (event) => time(event.time_ms),
         Event: (event) => (event.is_warning ? h("strong", event.message) : event.message),
-      }, "No event is recorded."),
+      }, "No event is recorded.", { id: "history" }),
       h("p", h("a", { href: href("events", { group: name }) }, "All events of this group")));
   });
 }
@@ -116,7 +121,7 @@ export function membersCard(owner, members, ids) {
     ...ids,
     Host: (member) => member.host.replace(/^\//, ""),
     Assignment: ({ assignment }) => Object.entries(assignment).map(([topic, indexes]) => h("div", `${topic}: ${some(indexes, 12)}`)),
-  }, `The ${owner} has no members.`));
+  }, `The ${owner} has no members.`, { id: "members" }));
 }
 
 /** The attributes of a button whose change the coordinator refuses while the group has members. */
@@ -125,7 +130,7 @@ export function whileEmpty({ members }) {
 }
 
 /** The fields for the offset or time that the control `to` asks for. `read` gives the position as the API takes it. */
-export function positionFields() {
+export function positionFields(signAdvice) {
   const [number, moment] = [field("Number", h("input", { name: "number" })), timeField()];
   number.hidden = moment.hidden = true;
   return {
@@ -133,16 +138,22 @@ export function positionFields() {
     adjust: (controls) => {
       const to = controls.to.value;
       [number.hidden, moment.hidden] = [!["offset", "shift"].includes(to), to !== "time"];
-      controls.number.placeholder = to === "shift" ? "A negative shift goes back" : "";
+      controls.number.placeholder = to === "shift" ? "1 skips a record, and -1 goes back one" : "";
     },
-    read: ({ to, ...values }) =>
-      ({ to, value: to === "time" ? parseTime(values.time) : number.hidden ? undefined : integer(values.number, to) }),
+    read: ({ to, ...values }) => {
+      const readers = {
+        time: () => parseTime(values.time),
+        offset: () => position(values.number, signAdvice),
+        shift: () => integer(values.number, "shift"),
+      };
+      return { to, value: readers[to]?.() };
+    },
   };
 }
 
 /** Commits the previewed offsets of a group or a queue. */
 export function resetOffsets(name, topics, refresh, note) {
-  const position = positionFields();
+  const target = positionFields(': to move by this many records, choose "Shift by"');
   previewDialog({
     title: `Reset the offsets of ${name}`,
     action: "Reset offsets",
@@ -150,24 +161,36 @@ export function resetOffsets(name, topics, refresh, note) {
       note && h("p", note),
       h("div.columns",
         field("Topic", select({ name: "topic" }, [["", "All with offsets"], ...topics])),
-        field("Reset to", select({ name: "to" }, [...PLACES, ["shift", "Shift by"]]))),
-      position.content,
+        field("Partitions", h("input", { name: "partitions", placeholder: "All" }))),
+      field("Reset to", select({ name: "to" }, [...PLACES, ["shift", "Shift by"]])),
+      target.content,
     ],
-    adjust: position.adjust,
-    preview: (values) => post("group/preview", { name, topic: values.topic || null, ...position.read(values) }),
-    show: ({ partitions, warnings }) => [warnings.map((warning) => notice(warning)), h("div.preview", table(partitions, {
+    adjust: target.adjust,
+    preview: (values) => {
+      const partitions = readPartitions(values.partitions);
+      if (partitions.length > 0 && !values.topic && topics.length > 1) throw new Error("choose the topic of these partitions");
+      return post("group/preview", { name, topic: values.topic || null, partitions, ...target.read(values) });
+    },
+    show: ({ partitions, warnings }) => [warnings.map((warning) => notice(warning)), previewTable(partitions, {
       Partition: (row) => `${row.topic}-${row.partition}`,
-      "#Now": (row) => count(row.old),
-      "#New": (row) => h("strong", count(row.new)),
-      "#Change": (row) => row.old && (BigInt(row.new) - BigInt(row.old)).toLocaleString("en-US", { signDisplay: "exceptZero" }),
-      "#New lag": (row) => count(BigInt(row.end) - BigInt(row.new)),
-    }, "Nothing would change."))],
+      "#Now": by((row) => row.old, count),
+      "#New": by((row) => row.new, (value) => h("strong", count(value))),
+      "#Change": by((row) => row.old && BigInt(row.new) - BigInt(row.old),
+        (change) => change?.toLocaleString("en-US", { signDisplay: "exceptZero" })),
+      "#New lag": by((row) => BigInt(row.end) - BigInt(row.new), count),
+    }, "Nothing would change.")],
     apply: async (_, { partitions, basis }) => {
       await post("group/reset", { name, basis, offsets: partitions.map((row) => [row.topic, row.partition, row.new]) });
       toast(`Reset the offsets of ${plural(partitions.length, "partition")}.`);
       await refresh();
     },
   });
+}
+
+function readPartitions(text) {
+  const words = text.split(/[\s,]+/).filter(Boolean);
+  if (!words.every((word) => /^\d{1,9}$/.test(word))) throw new Error("enter partitions as numbers, such as 3 or 0, 2");
+  return words.map(Number);
 }
 
 function deleteGroup(name) {

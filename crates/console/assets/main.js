@@ -18,6 +18,7 @@ import { overviewPage } from "./overview.js";
 import { queuePage, queuesPage } from "./queues.js";
 import { schemasPage, subjectPage } from "./schemas.js";
 import { securityPage } from "./security.js";
+import { setTableView } from "./tables.js";
 import { topicPage } from "./topic.js";
 import { topicsPage } from "./topics.js";
 import { transactionsPage } from "./transactions.js";
@@ -120,7 +121,9 @@ function shell(session) {
       h("a", { href: href(target), "aria-current": name === section && "page" }, name)));
     const parameters = Object.fromEntries(new URLSearchParams(query));
     monitor.setDetailed(open === overviewPage);
-    main.replaceChildren(h("div.stack", open({ path, parameters, signal: page.signal, monitor, findings })));
+    const view = { path, parameters, signal: page.signal, monitor, findings };
+    setTableView(view);
+    main.replaceChildren(h("div.stack", open(view)));
   };
   addEventListener("hashchange", () => {
     route();

@@ -4,7 +4,8 @@ import { post } from "./api.js";
 import { announce, previewDialog, remarks, runJob } from "./changes.js";
 import { h } from "./dom.js";
 import { plural, some } from "./format.js";
-import { badge, checkbox, dialog, field, href, integer, notice, select, table } from "./widgets.js";
+import { previewTable } from "./tables.js";
+import { badge, checkbox, dialog, field, href, notice, select } from "./widgets.js";
 
 const PATTERNS = "Names or regular expressions, separated by commas.";
 
@@ -15,10 +16,10 @@ export function createMirror() {
     action: "Create",
     content: [field("Name", h("input", { name: "name", required: true })), sourceFields(), settingsFields({}), kindsField()],
     preview: (values, run) => run("mirrors/assess", request(values)),
-    show: ({ findings }) => h("div.preview", table(findings.toSorted((a, b) => a.is_carried_over - b.is_carried_over), {
+    show: ({ findings }) => previewTable(findings.toSorted((a, b) => a.is_carried_over - b.is_carried_over), {
       What: ({ kind, name, detail }) => [h("div.name", `${kind} ${name}`), h("div.muted", detail)],
       "Carries over": ({ is_carried_over }) => (is_carried_over ? badge("yes", "good") : badge("no", "bad")),
-    }, "The source has nothing to copy.")),
+    }, "The source has nothing to copy."),
     apply: async (values, _, run) => announce(await run("mirrors/create", request(values)), href("mirror", { name: values.name.trim() })),
   });
 }
@@ -104,7 +105,8 @@ function settingsFields({ topics, exclude, throttle, acls, quotas, skip_deleted 
     topicsField(topics),
     h("div.columns",
       field("Leave out", h("input", { name: "exclude", value: exclude, placeholder: "None" })),
-      field("Bytes per second and broker", h("input", { name: "throttle", value: throttle !== "0" && throttle, placeholder: "No limit" }))),
+      field("Bytes per second and broker", h("input", { name: "throttle", value: throttle !== "0" && throttle, placeholder: "No limit" }),
+        "Such as 500kB or 10MB.")),
     h("div.row.gaps", checkbox("Follow ACLs", { name: "acls", checked: acls }), checkbox("Follow quotas", { name: "quotas", checked: quotas })),
     checkbox("Skip records that the source deletes first", { name: "skip_deleted", checked: skip_deleted }),
   ];
@@ -114,7 +116,7 @@ function readSettings(values) {
   return {
     topics: values.topics.trim() || ".*",
     exclude: values.exclude.trim(),
-    throttle: integer(values.throttle || "0", "throttle"),
+    throttle: values.throttle.trim() || "0",
     ...Object.fromEntries(["acls", "quotas", "skip_deleted"].map((name) => [name, Boolean(values[name])])),
   };
 }

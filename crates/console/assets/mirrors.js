@@ -5,16 +5,20 @@ import { jobCard, offered, verbatim } from "./changes.js";
 import { h } from "./dom.js";
 import { UNKNOWN, bytes, count, duration, plural, sentence } from "./format.js";
 import { createMirror, deleteMirror, promoteMirror, updateMirror, verifyMirror } from "./mirror-forms.js";
-import { badge, card, changeButton, heading, href, live, notice, pagedTable, table, tile, toast, topicLink } from "./widgets.js";
+import { by, table } from "./tables.js";
+import { badge, card, changeButton, heading, href, live, notice, tile, toast, topicLink } from "./widgets.js";
 
 const TONES = { "caught up": "good", promoted: "good", paused: "warn", promoting: "warn", failing: "bad", offline: "bad", stopped: "bad" };
 
 const LAG_COLUMNS = {
   State: ({ lag, state = lag.state }) => badge(state, TONES[state] ?? "accent"),
-  "#Records behind": ({ lag }) => count(lag.records),
-  "#Time behind": ({ lag }) => duration(lag.ms),
-  Copied: ({ name, lag }) => (lag.percent == null ? UNKNOWN
-    : h("span.row", h("progress", { max: 100, value: lag.percent, "aria-label": `Copied of ${name}` }), `${lag.percent} %`)),
+  "#Records behind": by(({ lag }) => lag.records, count),
+  "#Time behind": by(({ lag }) => lag.ms, duration),
+  Copied: {
+    cell: ({ name, lag }) => (lag.percent == null ? UNKNOWN
+      : h("span.row", h("progress", { max: 100, value: lag.percent, "aria-label": `Copied of ${name}` }), `${lag.percent} %`)),
+    value: ({ lag }) => lag.percent,
+  },
 };
 
 const JOB_RESULTS = {
@@ -33,13 +37,13 @@ export function mirrorsPage(view) {
       h("div.card", table(mirrors, {
         Mirror: ({ name }) => h("a.name", { href: href("mirror", { name }) }, name),
         Source: ({ source }) => source,
-        "#Promoted topics": ({ promoted }) => count(promoted),
+        "#Promoted topics": by(({ promoted }) => promoted, count),
         ...LAG_COLUMNS,
-      }, "No other cluster is mirrored.")),
-      topics.length > 0 && card("Read-only topics", pagedTable(view, list.refresh, topics, {
+      }, "No other cluster is mirrored.", { id: "mirrors" })),
+      topics.length > 0 && card("Read-only topics", table(topics, {
         Topic: ({ name }) => topicLink(name),
         Mirror: ({ mirror }) => mirror,
-        "#Partitions": ({ partitions }) => count(partitions),
+        "#Partitions": by(({ partitions }) => partitions, count),
         ...LAG_COLUMNS,
       })),
     ];
@@ -72,11 +76,11 @@ export function mirrorPage(view) {
         Throttle: ({ throttle }) => (Number(throttle) ? `${bytes(throttle)}/s` : "none"),
         "Also follows": ({ acls, quotas }) => [acls && "ACLs", quotas && "quotas"].filter(Boolean).join(", ") || "nothing",
         "Records deleted before copying": ({ skip_deleted }) => (skip_deleted ? "skipped" : "stop the partition"),
-      })),
-      card("Partitions", pagedTable(view, content.refresh, mirror.partitions, {
+      }, null, { id: "settings" })),
+      card("Partitions", table(mirror.partitions, {
         Topic: (row) => topicLink(row.name),
         "#Partition": (row) => row.partition,
-        "#Copied up to": (row) => count(row.end),
+        "#Copied up to": by((row) => row.end, count),
         ...LAG_COLUMNS,
       }, "The mirror has no topics.")),
     ];

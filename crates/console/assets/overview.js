@@ -5,6 +5,7 @@ import { chart } from "./chart.js";
 import { h, render } from "./dom.js";
 import { worstFinding } from "./findings.js";
 import { UNKNOWN, bytes, compact, count, plural, time } from "./format.js";
+import { by } from "./tables.js";
 import { brokerColor, card, heading, href, tile, topicLink } from "./widgets.js";
 
 const MAX_MAP_TOPICS = 12;
@@ -33,7 +34,7 @@ export function overviewPage(view) {
     volumeCard.hidden = !cluster.may_describe;
     render(identity, "Cluster ", h("code", cluster.id));
     render(tiles, summary(cluster, monitor.isQuorumLost, findings));
-    render(brokers, brokerTable(monitor, { "#Stored": ({ id }) => bytes(monitor.stored[id]) }));
+    render(brokers, brokerTable(monitor, { "#Stored": by(({ id }) => monitor.stored[id], bytes) }));
     render(leaders, leaderMap(cluster));
     render(timeline, monitor.events.map(({ time: at, tone, text }) =>
       h("li", { class: tone }, h("time", time(at).slice(11, 21)), h("span", text))));

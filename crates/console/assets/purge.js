@@ -4,8 +4,9 @@ import { post } from "./api.js";
 import { previewDialog } from "./changes.js";
 import { h } from "./dom.js";
 import { count, plural } from "./format.js";
+import { by, previewTable } from "./tables.js";
 import { parseTime, timeField } from "./times.js";
-import { field, integer, select, table, toast } from "./widgets.js";
+import { field, position, select, toast } from "./widgets.js";
 
 const LIMITS = [["end", "All records"], ["offset", "Before an offset"], ["time", "Before a time"]];
 
@@ -14,7 +15,7 @@ export function purgeRecords(name, partition, purged) {
   const offset = field("Offset", h("input", { name: "offset", inputmode: "numeric" }), "The record at this offset stays.");
   const moment = timeField();
   const load = async (values) => {
-    const limits = { offset: () => integer(values.offset, "offset"), time: () => parseTime(values.time) };
+    const limits = { offset: () => position(values.offset), time: () => parseTime(values.time) };
     const only = values.partition ? Number(values.partition) : null;
     const found = await post("topic/purge/preview", { name, partition: only, before: values.before, value: limits[values.before]?.() });
     const partitions = found.partitions.filter((row) => row.new !== row.start);
@@ -38,12 +39,12 @@ export function purgeRecords(name, partition, purged) {
     preview: load,
     show: ({ partitions }) => [
       h("p", "This deletes the records of ", h("strong.name", name), " below the new start offsets. It cannot be undone."),
-      h("div.preview", table(partitions, {
+      previewTable(partitions, {
         Partition: (row) => `${name}-${row.partition}`,
-        "#New start offset": (row) => count(row.new),
-        "#Offsets deleted": (row) => h("strong", count(BigInt(row.new) - BigInt(row.start))),
-        "#Offsets left": (row) => count(BigInt(row.end) - BigInt(row.new)),
-      })),
+        "#New start offset": by((row) => row.new, count),
+        "#Offsets deleted": by((row) => BigInt(row.new) - BigInt(row.start), (value) => h("strong", count(value))),
+        "#Offsets left": by((row) => BigInt(row.end) - BigInt(row.new), count),
+      }),
     ],
     apply: async ({ confirmation }, { topic_id, partitions }) => {
       const offsets = partitions.map((row) => [row.partition, row.new]);

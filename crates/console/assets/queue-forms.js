@@ -5,36 +5,38 @@ import { announce, previewDialog, remarks } from "./changes.js";
 import { h } from "./dom.js";
 import { count } from "./format.js";
 import { PLACES, positionFields } from "./groups.js";
-import { checkbox, dialog, field, href, integer, notice, pairs, select, table, toast } from "./widgets.js";
+import { by, previewTable } from "./tables.js";
+import { checkbox, dialog, field, href, integer, notice, pairs, position, select, toast } from "./widgets.js";
 
 export const DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name";
 
 /** The API's name, the label and the group config of each. */
 const NUMBERS = [
   ["delivery_limit", "Delivery limit", "share.delivery.count.limit"],
-  ["lock_ms", "Lock (ms)", "share.record.lock.duration.ms"],
-  ["backoff_ms", "First back-off (ms)", "vltava.share.redelivery.backoff.ms"],
-  ["max_backoff_ms", "Longest back-off (ms)", "vltava.share.redelivery.backoff.max.ms"],
+  ["lock_ms", "Lock", "share.record.lock.duration.ms"],
+  ["backoff_ms", "First back-off", "vltava.share.redelivery.backoff.ms"],
+  ["max_backoff_ms", "Longest back-off", "vltava.share.redelivery.backoff.max.ms"],
 ];
 
+const isDuration = (name) => name.endsWith("_ms");
 const words = (text) => text.split(/[\s,]+/).filter(Boolean);
 
 export function createQueue() {
-  const position = positionFields();
+  const start = positionFields();
   const form = dialog({
     title: "Create queue",
     action: "Create",
     content: [
       h("div.columns",
         field("Name", h("input", { name: "name", required: true })),
-        field("Start at", select({ name: "to", onchange: () => position.adjust(form.elements) }, PLACES))),
-      position.content,
+        field("Start at", select({ name: "to", onchange: () => start.adjust(form.elements) }, PLACES))),
+      start.content,
       field("Topics", h("input", { name: "topics", required: true }), "Separated by commas. They must exist."),
       settingsFields({ [DEAD_LETTER_TOPIC]: "dlq.NAME" }),
     ],
     submit: async (values) => {
       const name = values.name.trim();
-      const queue = { name, topics: words(values.topics), ...position.read(values), settings: readSettings(values) };
+      const queue = { name, topics: words(values.topics), ...start.read(values), settings: readSettings(values) };
       announce(await post("queues/create", queue), href("queue", { name }));
     },
   });
@@ -70,7 +72,7 @@ export function deleteQueue(name, { counts }) {
 }
 
 export function redrive(name, currentTopic, refresh) {
-  const offset = (text) => (text.trim() ? integer(text.trim(), "offset") : null);
+  const offset = (text) => (text.trim() ? position(text) : null);
   const request = (values, dry_run) => ({
     name,
     dry_run,
@@ -101,25 +103,29 @@ export function redrive(name, currentTopic, refresh) {
       checkbox("Skip failed dead letters", { name: "skip_failed" }),
     ],
     preview: (values, run) => run("queue/redrive", request(values, true)),
-    show: (found) => [redriveTable(found, "To send"), remarks(found)],
+    show: (found) => [redriveTable(found, "To send", previewTable), remarks(found)],
     isReady: ({ partitions }) => partitions.length > 0,
     apply: (values) => post("queue/redrive", request(values, false)).then(refresh),
   });
 }
 
-export function redriveTable({ partitions, failure }, sent) {
-  return (partitions.length > 0 || !failure) && h("div.preview", table(partitions, {
+/** `show` makes the table from its rows, columns and empty text. */
+export function redriveTable({ partitions, failure }, sent, show) {
+  return (partitions.length > 0 || !failure) && show(partitions, {
     Partition: ({ source }) => source?.join("-"),
-    [`#${sent}`]: (row) => h("strong", count(row.sent)),
-    "#Duplicates": (row) => count(row.duplicates),
-    "#Skipped": (row) => count(row.skipped),
-    "#Failed": (row) => count(row.failed),
-  }, "There are no new dead letters."));
+    [`#${sent}`]: by((row) => row.sent, (value) => h("strong", count(value))),
+    "#Duplicates": by((row) => row.duplicates, count),
+    "#Skipped": by((row) => row.skipped, count),
+    "#Failed": by((row) => row.failed, count),
+  }, "There are no new dead letters.");
 }
 
 function settingsFields(configs) {
-  const numbers = NUMBERS.map(([name, label, config]) =>
-    field(label, h("input", { name, type: "number", min: 0, max: 2 ** 31 - 1, placeholder: configs[config] ?? "Cluster default" })));
+  const numbers = NUMBERS.map(([name, label, config]) => {
+    const placeholder = configs[config] ?? "Cluster default";
+    return isDuration(name) ? field(label, h("input", { name, placeholder }), "Such as 500ms or 30s.")
+      : field(label, h("input", { name, type: "number", min: 0, max: 2 ** 31 - 1, placeholder }));
+  });
   const topic = h("input", { name: "dead_letter_topic", placeholder: configs[DEAD_LETTER_TOPIC] || "None" });
   const warning = h("div", { hidden: true },
     notice("records that are rejected or reach the delivery limit are then lost to the queue, and so are pending dead letters", "bad"));
@@ -136,7 +142,7 @@ function settingsFields(configs) {
 
 function readSettings(values) {
   return {
-    ...Object.fromEntries(NUMBERS.map(([name]) => [name, values[name] ? Number(values[name]) : null])),
+    ...Object.fromEntries(NUMBERS.map(([name]) => [name, values[name].trim() ? (isDuration(name) ? String : Number)(values[name]) : null])),
     dead_letter_topic: values.dead_letter_topic?.trim() || null,
     no_dead_letters: Boolean(values.discard),
     configs: pairs(values.configs),

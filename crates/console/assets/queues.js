@@ -3,39 +3,41 @@
 import { get } from "./api.js";
 import { jobCard, offered } from "./changes.js";
 import { h } from "./dom.js";
-import { UNKNOWN, count, duration, plural, some } from "./format.js";
-import { historyCard, membersCard, resetOffsets, whileEmpty } from "./groups.js";
+import { count, duration, plural } from "./format.js";
+import { TOPICS_COLUMN, historyCard, membersCard, resetOffsets, whileEmpty } from "./groups.js";
 import { DEAD_LETTER_TOPIC, configureQueue, createQueue, deleteQueue, redrive, redriveTable } from "./queue-forms.js";
-import { card, changeButton, filter, heading, href, live, notice, pagedTable, pager, table, tile, topicLink } from "./widgets.js";
+import { by, pageQuery, table } from "./tables.js";
+import { card, changeButton, heading, href, live, notice, tile, topicLink } from "./widgets.js";
+
+/** The list may have thousands of queues. Each one's page has its notices. */
+const MAX_NOTICES = 50;
 
 const oldest = (counts) => (counts?.is_empty ? "none" : duration(counts?.oldest_ms));
 
 const COUNT_COLUMNS = {
-  "#Waiting": ({ counts }) => count(counts?.waiting),
-  "#In flight": ({ counts }) => count(counts?.in_flight),
-  "#Delayed": ({ counts }) => count(counts?.delayed),
-  "#Dead, pending": ({ counts }) => count(counts?.dead_pending),
-  "#Dead": ({ counts }) => count(counts?.dead),
-  "#Oldest": ({ counts }) => oldest(counts),
+  "#Waiting": by(({ counts }) => counts?.waiting, count),
+  "#In flight": by(({ counts }) => counts?.in_flight, count),
+  "#Delayed": by(({ counts }) => counts?.delayed, count),
+  "#Dead, pending": by(({ counts }) => counts?.dead_pending, count),
+  "#Dead": by(({ counts }) => counts?.dead, count),
+  "#Oldest": { cell: ({ counts }) => oldest(counts), value: ({ counts }) => (counts?.is_empty ? 0 : counts?.oldest_ms) },
 };
 
 export function queuesPage(view) {
   const list = live(view, 2000, async () => {
-    const { q = "", page } = view.parameters;
-    const found = await get("queues", { q, page: page || 0 }, view.signal);
+    const found = await get("queues", pageQuery(view), view.signal);
     return [
-      found.warnings.map((warning) => notice(warning)),
-      found.queues.flatMap(notices),
+      h("div.stack", found.warnings.map((warning) => notice(warning)), found.queues.flatMap(notices).filter(Boolean).slice(0, MAX_NOTICES)),
       h("div.card", table(found.queues, {
         Name: ({ name }) => h("a.name", { href: href("queue", { name }) }, name),
-        Topics: ({ topics }) => some(topics) || UNKNOWN,
-        "#Members": ({ members }) => count(members),
+        Topics: TOPICS_COLUMN,
+        "#Members": by(({ members }) => members, count),
         ...COUNT_COLUMNS,
-      }, q ? "No queue matches." : "There are no queues yet."), pager(view, found.page, list.refresh)),
+      }, "There are no queues yet.", { noun: "queues", remote: { page: found.page, reload: list.refresh } })),
     ];
   });
   const actions = offered(view, "cluster", "", ({ queues }) => queues && changeButton("Create queue", createQueue, { class: "primary" }));
-  return [heading("Queues", { actions }), h("div.row", filter(view, "Filter queues", list.refresh)), list];
+  return [heading("Queues", { actions }), list];
 }
 
 export function queuePage(view) {
@@ -67,11 +69,15 @@ export function queuePage(view) {
         tile("Delayed", count(counts?.delayed), "in their back-off"),
         tile("Dead", count(counts?.dead), counts && `${count(counts.dead_pending)} more pending`, problems.length > 0 && "bad"),
         tile("Oldest", oldest(counts), "unfinished record")),
-      jobs.map((job) => jobCard("Your last redrive", job, (result) => redriveTable(result, "Sent"))),
-      card("Partitions", pagedTable(view, content.refresh, partitions, {
+      jobs.map((job) => jobCard("Your last redrive", job, (result) =>
+        redriveTable(result, "Sent", (...parts) => h("div.preview", table(...parts, { id: "redrive" }))))),
+      card("Partitions", table(partitions, {
         Topic: (row) => topicLink(row.topic),
         "#Partition": (row) => row.partition,
-        "#Start offset": (row) => row.start && h("a", { href: unfinished(row), title: "Read from here" }, count(row.start)),
+        "#Start offset": {
+          cell: (row) => row.start && h("a", { href: unfinished(row), title: "Read from here" }, count(row.start)),
+          value: (row) => row.start,
+        },
         ...COUNT_COLUMNS,
       }, "The queue has not started in any partition.")),
       membersCard("queue", members),
@@ -91,7 +97,7 @@ function settingsCard(configs) {
     "Back-off": () => (Number(backoff) > 0 ? `${first}, up to ${duration(configs["vltava.share.redelivery.backoff.max.ms"])}` : "none"),
     Isolation: () => configs["share.isolation.level"],
     "Dead-letter topic": () => (topic ? topicLink(topic) : "none"),
-  }));
+  }, null, { id: "settings" }));
 }
 
 function notices({ name, counts, problems, stopped = [] }) {

@@ -6,7 +6,7 @@ import { FORMATS, decode, expanded, preview } from "./payload.js";
 import { schemaNote } from "./schemas.js";
 import { Pages } from "./reading.js";
 import { parseTime, timeField } from "./times.js";
-import { badge, button, checkbox, failure, field, href, integer, notice, remember, select, toast } from "./widgets.js";
+import { badge, button, checkbox, failure, field, href, notice, position, remember, select, toast } from "./widgets.js";
 
 const ORIGINS = [["", "Newest"], ["oldest", "Oldest"], ["offset", "Offset"], ["time", "Time"], ["tail", "Live tail"]];
 const FILTER_HELP = `Fields: customer.id, key, value.customer.id, value.items[0], value.items[*].sku, value["a.b"], headers.name
@@ -81,7 +81,7 @@ function queryForm(view, start, failed) {
     event?.preventDefault();
     const values = Object.fromEntries(new FormData(form));
     try {
-      const positions = { offset: () => integer(values.offset, "offset"), time: () => parseTime(values.time) };
+      const positions = { offset: () => position(values.offset), time: () => parseTime(values.time) };
       const { from, q, filter, partition, committed } = values;
       remember(view, { from, at: positions[from]?.(), q, filter, partition, committed, open: null });
       start();
@@ -183,7 +183,8 @@ function details(pages, record, format, show) {
 
 /** Saves the records shown, untruncated. Bytes that are not UTF-8 become {base64}, and decoded ones {base64, json}. */
 async function download(pages) {
-  const records = [...pages.current.records];
+  // In the log's order, so that `vltava produce` writes the newest value of a key last.
+  const records = pages.isNewestFirst ? pages.current.records.toReversed() : [...pages.current.records];
   try {
     for (const record of records) if (record.truncated) await pages.complete(record);
   } catch (error) {

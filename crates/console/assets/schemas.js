@@ -5,8 +5,9 @@ import { offered } from "./changes.js";
 import { h, render } from "./dom.js";
 import { count, sentence } from "./format.js";
 import { FORMAT_NAMES, deleteSchemas, findSchema, registerSchema, setCompatibility } from "./schema-forms.js";
+import { pageQuery, table } from "./tables.js";
 import {
-  badge, button, card, changeButton, checkbox, field, filter, heading, href, live, notice, pager, remember, select, table, tile,
+  badge, button, card, changeButton, checkbox, field, heading, href, live, notice, remember, select, tile,
 } from "./widgets.js";
 
 const RUN_TAGS = { "+": "ins", "-": "del", " ": "span" };
@@ -22,17 +23,21 @@ export function schemasPage(view) {
     found.offers.register && changeButton("Register schema", () => registerSchema({}, (name) => location.assign(href("subject", { name }))), { class: "primary" }),
   ]);
   const list = live(view, REFRESH_MS, async () => {
-    const { q = "", page, deleted } = view.parameters;
-    const found = await get("subjects", { q, page: page || 0, deleted: Boolean(deleted) }, view.signal);
+    const { deleted } = view.parameters;
+    const found = await get("subjects", { ...pageQuery(view, true), deleted: Boolean(deleted) }, view.signal);
     actions.update(found);
     return h("div.card", table(found.subjects, {
       Subject: (row) => h("span.row", subjectLink(row.name, null, deleted), row.deleted && badge("deleted", "warn")),
       Format: ({ format }) => FORMAT_NAMES[format],
       "#Latest version": ({ version }) => version,
       "#Schema id": ({ id }) => id,
-    }, q ? "No subject matches." : "There are no schemas yet."), pager(view, found.page, list.refresh));
+    }, "There are no schemas yet.", {
+      noun: "subjects",
+      controls: () => showDeleted(view, list.refresh),
+      remote: { page: found.page, reload: list.refresh, filtersNames: true },
+    }));
   });
-  return [heading("Schemas", { actions }), h("div.row.gaps", filter(view, "Filter subjects", list.refresh), showDeleted(view, list.refresh)), list];
+  return [heading("Schemas", { actions }), list];
 }
 
 export function subjectPage(view) {

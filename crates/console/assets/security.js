@@ -2,7 +2,9 @@
 
 import { get, post } from "./api.js";
 import { h, render } from "./dom.js";
-import { badge, changeButton, dialog, field, filter, heading, live, pagedTable, select, tabs } from "./widgets.js";
+import { bytes } from "./format.js";
+import { table } from "./tables.js";
+import { badge, changeButton, dialog, field, heading, live, select, tabs } from "./widgets.js";
 
 export function securityPage(view) {
   return [heading("Security"), tabs(view, {}, { ACLs: aclsTab, Users: usersTab, Quotas: quotasTab })];
@@ -15,7 +17,7 @@ function aclsTab(view) {
     const [found, { security: mayChange }] = await Promise.all(["acls", "cluster/offers"].map((path) => get(path, {}, view.signal)));
     const open = () => addAcl(new Map(found.operations), (acl) => change(view, list, "acls", acl));
     render(add, mayChange && changeButton("Add ACL", open, { class: "primary" }));
-    return h("div.card", pagedTable(view, list.refresh, matching(view, found.acls), {
+    return h("div.card", table(found.acls, {
       Principal: (acl) => h("span.name", acl.principal),
       Permission: (acl) => badge(acl.permission, acl.permission === "ALLOW" ? "good" : "bad"),
       Operation: (acl) => acl.operation,
@@ -23,9 +25,9 @@ function aclsTab(view) {
       Resource: (acl) => h("span.row", h("code", acl.resource_name), acl.pattern_type === "PREFIXED" && badge("prefix")),
       Host: (acl) => acl.host,
       "#": (acl) => mayChange && removal(view, list, describe(acl), "acls/delete", acl),
-    }, "No ACLs found."));
+    }, "No ACLs found.", { noun: "ACLs" }));
   });
-  return [h("div.row.apart", filter(view, "Filter ACLs", list.refresh), add), list];
+  return [add, list];
 }
 
 function addAcl(operations, submit) {
@@ -55,13 +57,13 @@ function usersTab(view) {
   const list = live(view, 0, async () => {
     const [{ users }, { security: mayChange }] = await Promise.all(["users", "cluster/offers"].map((path) => get(path, {}, view.signal)));
     render(add, mayChange && changeButton("Add user", setPassword, { class: "primary" }));
-    return h("div.card", pagedTable(view, list.refresh, matching(view, users), {
+    return h("div.card", table(users, {
       User: (user) => h("span.name", user.name),
       Mechanism: (user) => user.mechanism,
       "#Iterations": (user) => user.iterations,
       "#": ({ name, mechanism }) =>
         mayChange && removal(view, list, `the ${mechanism} credential of ${name}`, "users", { name, mechanism, password: null }),
-    }, "No SCRAM users found."));
+    }, "No SCRAM users found.", { noun: "users" }));
   });
   const setPassword = () => dialog({
     title: "Add a user or change a password",
@@ -73,24 +75,22 @@ function usersTab(view) {
     ],
     submit: (credential) => change(view, list, "users", credential),
   });
-  return [h("div.row.apart", filter(view, "Filter users", list.refresh), add), list];
+  return [add, list];
 }
 
 function quotasTab(view) {
   const list = live(view, 0, async () => {
     const { quotas } = await get("quotas", {}, view.signal);
-    return h("div.card", pagedTable(view, list.refresh, quotas, {
+    return h("div.card", table(quotas, {
       Entity: ({ entity }) => Object.entries(entity).map(([type, name]) => h("div", `${type} `, name ?? badge("default"))),
       Quota: (quota) => quota.key,
-      "#Value": (quota) => quota.value,
+      "#Value": {
+        cell: ({ key, value }) => (key.endsWith("byte_rate") ? [`${bytes(value)}/s `, h("code.muted", value)] : value),
+        value: (quota) => quota.value,
+      },
     }, "No quotas are set."));
   });
   return list;
-}
-
-function matching(view, rows) {
-  const wanted = (view.parameters.q ?? "").toLowerCase();
-  return rows.filter((row) => Object.values(row).join(" ").toLowerCase().includes(wanted));
 }
 
 async function change(view, list, path, body) {

@@ -8,9 +8,9 @@ import { bytes, count, duration } from "./format.js";
 import { produceRecord } from "./produce.js";
 import { purgeRecords } from "./purge.js";
 import { recordsTab } from "./records.js";
+import { by, table } from "./tables.js";
 import {
-  badge, brokerChip, changeButton, dialog, field, groupLink, heading, href, live, notice, pagedTable, stateBadge,
-  tabs, toast,
+  badge, brokerChip, changeButton, dialog, field, groupLink, heading, href, live, notice, stateBadge, tabs, toast,
 } from "./widgets.js";
 
 export function topicPage(view) {
@@ -34,22 +34,22 @@ function partitionsTab(view) {
   const list = live(view, 1000, async () => {
     const { partitions, warnings } = await get("topic", { name }, view.signal);
     add.update(partitions.length);
-    const size = (partition) => bytes(partition.size);
+    const size = by((partition) => partition.size, bytes);
     const sizes = partitions.every((partition) => partition.remote_size === null) ? { "#Size": size } : {
-      "#Local start offset": (partition) => count(partition.local_start),
+      "#Local start offset": by((partition) => partition.local_start, count),
       "#Local size": size,
-      "#Remote size": (partition) => bytes(partition.remote_size),
+      "#Remote size": by((partition) => partition.remote_size, bytes),
     };
     const logs = partitions.some((partition) => partition.verdicts) ? { Logs: ({ verdicts }) => verdicts?.map(logVerdict) } : {};
-    const rows = pagedTable(view, list.refresh, partitions, {
+    const rows = table(partitions, {
       Partition: ({ index }) => h("a", { href: href("topic", { name, partition: String(index) }) }, index),
       Leader: ({ leader }) => (leader < 0 ? badge("Offline", "bad") : brokerChip(leader)),
       Replicas: ({ replicas, isr }) => h("span.row", replicas.map((id) => brokerChip(id, isr.includes(id))),
         isr.length < replicas.length && badge(`${isr.length} of ${replicas.length} in sync`, "warn")),
       ...logs,
       "#Leader epoch": (partition) => partition.epoch,
-      "#Start offset": (partition) => count(partition.start),
-      "#High watermark": (partition) => count(partition.end),
+      "#Start offset": by((partition) => partition.start, count),
+      "#High watermark": by((partition) => partition.end, count),
       ...sizes,
     });
     return [warnings.map((warning) => notice(warning)), h("div.card", rows)];
@@ -65,12 +65,12 @@ function logVerdict({ broker, candidate, verdict, end, epoch }) {
 function consumersTab(view) {
   const list = live(view, 3000, async () => {
     const { groups, warnings } = await get("topics/lag", { names: view.parameters.name, queues: true }, view.signal);
-    return [warnings.map((warning) => notice(warning)), h("div.card", pagedTable(view, list.refresh, groups, {
+    return [warnings.map((warning) => notice(warning)), h("div.card", table(groups, {
       Group: (group) => groupLink(group),
       Kind: (group) => group.kind,
       State: (group) => stateBadge(group.state),
-      "#Lag in records": (group) => count(group.lag),
-      "#Lag in time": (group) => duration(group.lag_ms),
+      "#Lag in records": by((group) => group.lag, count),
+      "#Lag in time": by((group) => group.lag_ms, duration),
     }, "No group or queue has offsets in this topic."))];
   });
   return list;

@@ -2,12 +2,15 @@
 
 import { get, post } from "./api.js";
 import { h } from "./dom.js";
-import { UNKNOWN, bytes, count } from "./format.js";
+import { bytes, count } from "./format.js";
+import { by, pageQuery, table } from "./tables.js";
 import {
-  badge, changeButton, checkbox, dialog, field, filter, heading, href, live, pager, pairs, remember, table, toast, topicLink,
+  badge, changeButton, checkbox, dialog, field, heading, href, live, pairs, remember, toast, topicLink,
 } from "./widgets.js";
 
 const LAG_MS = 4000;
+/** Instead of the names of the listed topics. */
+const ALL = "*";
 
 export function topicsPage(view) {
   // The lag takes the offsets of all groups, so it arrives after the list and does not hold it up.
@@ -16,37 +19,35 @@ export function topicsPage(view) {
     if (!names || (lag.names === names && performance.now() < lag.nextAt)) return;
     lag = { ...(lag.names === names ? lag : { groups: [] }), names, nextAt: Infinity };
     const [asked, started] = [lag, performance.now()];
-    const found = await get("topics/lag", { names, queues: true }, view.signal).catch(() => null);
+    const found = await get("topics/lag", { ...(names !== ALL && { names }), queues: true }, view.signal).catch(() => null);
     [asked.groups, asked.isComplete] = [found?.groups ?? [], found?.warnings.length === 0];
     asked.nextAt = performance.now() + Math.max(LAG_MS, 10 * (performance.now() - started));
     if (!view.signal.aborted) list.refresh();
   };
   const list = live(view, 3000, async () => {
-    const { q = "", page, internal } = view.parameters;
-    const found = await get("topics", { q, page: page || 0, internal: Boolean(internal) }, view.signal);
-    loadLag(found.topics.map((topic) => topic.name).join());
+    const found = await get("topics", { ...pageQuery(view), internal: Boolean(view.parameters.internal) }, view.signal);
+    loadLag(found.topics.length > found.page.size ? ALL : found.topics.map((topic) => topic.name).join());
     const readers = Map.groupBy(lag.groups, (group) => group.topic);
     return h("div.card", table(found.topics, {
-      Name: ({ name, internal }) => h("span.row", topicLink(name), internal && badge("internal")),
-      State: state,
-      "#Partitions": (topic) => count(topic.partitions),
-      "#Replicas": (topic) => topic.replicas,
-      "#Records": (topic) => count(topic.records),
-      "#Size": (topic) => bytes(topic.size),
-      "#Groups": ({ name }) => readers.get(name)?.length ?? (lag.isComplete ? 0 : null),
-      "#Largest lag": ({ name }) => largest(readers.get(name) ?? []),
-    }, q ? "No topic matches." : "There are no topics yet."), pager(view, found.page, list.refresh));
+      Name: { cell: ({ name, internal }) => h("span.row", topicLink(name), internal && badge("internal")), value: ({ name }) => name },
+      State: { cell: state, value: (topic) => (topic.offline ? "offline" : topic.under_replicated ? "under-replicated" : null) },
+      "#Partitions": by((topic) => topic.partitions, count),
+      "#Replicas": by((topic) => topic.replicas, count),
+      "#Records": by((topic) => topic.records, count),
+      "#Size": by((topic) => topic.size, bytes),
+      "#Groups": by(({ name }) => readers.get(name)?.length ?? (lag.isComplete ? 0 : null), count),
+      "#Largest lag": by(({ name }) => largest(readers.get(name) ?? []), count),
+    }, "There are no topics yet.", {
+      noun: "topics",
+      controls: () => checkbox("Show internal topics", { checked: Boolean(view.parameters.internal), onchange }),
+      remote: { page: found.page, reload: list.refresh },
+    }));
   });
   const onchange = (event) => {
     remember(view, { internal: event.target.checked, page: null });
     list.refresh();
   };
-  return [
-    heading("Topics", { actions: changeButton("Create topic", createTopic, { class: "primary" }) }),
-    h("div.row.gaps", filter(view, "Filter topics", list.refresh),
-      checkbox("Show internal topics", { checked: Boolean(view.parameters.internal), onchange })),
-    list,
-  ];
+  return [heading("Topics", { actions: changeButton("Create topic", createTopic, { class: "primary" }) }), list];
 }
 
 function state({ offline, under_replicated }) {
@@ -56,7 +57,7 @@ function state({ offline, under_replicated }) {
 
 function largest(groups) {
   const lags = groups.filter((group) => group.lag != null).map((group) => BigInt(group.lag));
-  return lags.length ? count(lags.reduce((a, b) => (a > b ? a : b))) : UNKNOWN;
+  return lags.length ? lags.reduce((a, b) => (a > b ? a : b)) : null;
 }
 
 function createTopic() {
@@ -68,7 +69,7 @@ function createTopic() {
       field("Name", h("input", { name: "name", required: true })),
       h("div.columns", field("Partitions", number("partitions", 2 ** 31 - 1)),
         field("Replication factor", number("replicas", 2 ** 15 - 1))),
-      field("Configs", h("textarea", { name: "configs", rows: 3, placeholder: "retention.ms=86400000" }),
+      field("Configs", h("textarea", { name: "configs", rows: 3, placeholder: "retention.ms=7d" }),
         "One name=value per line."),
     ],
     submit: async (values) => {

@@ -2,7 +2,7 @@
 
 import { pause } from "./api.js";
 import { h, render } from "./dom.js";
-import { UNKNOWN, count, sentence } from "./format.js";
+import { sentence } from "./format.js";
 
 const BROKER_COLORS = 8;
 const TOAST_MS = 6000;
@@ -93,49 +93,6 @@ export function tile(label, value, note, tone) {
   return h("div.tile", { class: tone }, h("span.label", label), h("strong", value), h("span.muted", note));
 }
 
-/** `columns` maps a title to a function of a row. A title that starts with # is that of a numeric column. */
-export function table(rows, columns, empty) {
-  if (!rows.length) return h("p.empty", empty);
-  const entries = Object.entries(columns);
-  const align = (title) => ({ class: title.startsWith("#") && "number" });
-  const head = h("tr", entries.map(([title]) => h("th", { ...align(title), scope: "col" }, title.replace("#", ""))));
-  // A narrow screen shows each row as a block, with the titles beside the values.
-  const line = (row) => h("tr", entries.map(([title, cell]) =>
-    h("td", { ...align(title), "data-label": title.replace("#", "") }, cell(row) ?? UNKNOWN)));
-  return h("div.scroll", h("table.list", h("thead", head), h("tbody", rows.map(line))));
-}
-
-/** `page` is {index, size, total}. */
-export function pager(view, page, refresh) {
-  if (page.total <= page.size) return null;
-  const [first, end] = [page.index * page.size, Math.min((page.index + 1) * page.size, page.total)];
-  const step = (label, by, disabled) => button(label, () => {
-    remember(view, { page: page.index + by });
-    refresh();
-  }, { disabled });
-  const position = h("span.muted", `${count(first + 1)}–${count(end)} of ${count(page.total)}`);
-  return h("div.pager", position, step("Previous", -1, first === 0), step("Next", 1, end === page.total));
-}
-
-/** A table of which the page has all rows. */
-export function pagedTable(view, refresh, rows, columns, empty) {
-  const size = 100;
-  const index = Math.max(0, Math.min(Number(view.parameters.page) || 0, Math.ceil(rows.length / size) - 1));
-  const shown = rows.slice(index * size, (index + 1) * size);
-  return [table(shown, columns, empty), pager(view, { index, size, total: rows.length }, refresh)];
-}
-
-/** A search box for the parameter `q`. */
-export function filter(view, label, refresh) {
-  let timer;
-  const oninput = (event) => {
-    remember(view, { q: event.target.value, page: null });
-    clearTimeout(timer);
-    timer = setTimeout(refresh, 120);
-  };
-  return h("input.filter", { type: "search", placeholder: label, "aria-label": label, value: view.parameters.q, oninput });
-}
-
 /** The key makes a refresh replace a button whose row now shows something else, so it cannot act on the wrong one. */
 export function button(label, onclick, attributes = {}) {
   return h("button", { type: "button", onclick, "data-key": attributes["aria-label"], ...attributes }, label);
@@ -219,9 +176,15 @@ export function pairs(text) {
   });
 }
 
+/** As `integer`. A sign is refused, since its author means a distance, and `advice` says how to give one. */
+export function position(text, advice = "") {
+  if (/^\s*[+-]/.test(text)) throw new Error(`an offset has no sign${advice}`);
+  return integer(text, "offset");
+}
+
 /** Checks typed text and returns it as the API takes a 64-bit number. */
 export function integer(text, what) {
-  const digits = text.replace(/[\s,]/g, "");
+  const digits = text.trim().replace(/^\+(?=\d)|[\s,](?=\d{3}(?!\d))/g, "");
   if (!/^-?\d+$/.test(digits) || BigInt.asIntN(64, BigInt(digits)) !== BigInt(digits)) {
     throw new Error(`the ${what} must be a whole number of at most 64 bits`);
   }

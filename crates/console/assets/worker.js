@@ -4,6 +4,7 @@ import { post } from "./api.js";
 import { h } from "./dom.js";
 import { duration, plural, time } from "./format.js";
 import { isJson, tokenize } from "./payload.js";
+import { by } from "./tables.js";
 import { badge, button, dialog, field, live } from "./widgets.js";
 
 /** The console's status for a worker that refused the login. */
@@ -24,9 +25,12 @@ export function liveFromWorker(view, ms, load) {
   }));
 }
 
-export function lastProgress(tasks) {
-  const last = Math.max(0, ...tasks.map((task) => task.last_progress_ms ?? 0));
-  return last ? `${duration(Math.max(0, Date.now() - last))} ago` : null;
+export function progressColumn(tasksOf) {
+  const age = (row) => {
+    const last = Math.max(0, ...tasksOf(row).map((task) => task.last_progress_ms ?? 0));
+    return last ? Math.max(0, Date.now() - last) : null;
+  };
+  return by(age, (ms) => (ms == null ? null : `${duration(ms)} ago`));
 }
 
 export function lastError({ trace, last_error }) {

@@ -44,6 +44,7 @@ const FILES: &[(&str, &[u8])] = embed![
     "schemas.js",
     "security.js",
     "style.css",
+    "tables.js",
     "times.js",
     "topic.js",
     "topics.js",

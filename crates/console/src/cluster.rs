@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
+use axum::http::StatusCode;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -124,14 +125,20 @@ impl Cluster {
         Consumer::with_security(config, GroupProtocol::Classic, self.security.clone())
     }
 
-    /// All brokers, fenced ones too, and what the user may do on the cluster.
+    /// All brokers, fenced ones too if the cluster lists them, and what the user may do on the cluster.
     pub async fn describe(&self) -> Result<DescribeClusterResponse, Error> {
-        let request = make!(DescribeClusterRequest {
+        let mut request = make!(DescribeClusterRequest {
             endpoint_type: 1,
             include_fenced_brokers: true,
             include_cluster_authorized_operations: true,
         });
-        let response = self.call_any(DESCRIBE_CLUSTER_VERSION, &request).await?;
+        let response = match if_supported(self.call_any(DESCRIBE_CLUSTER_VERSION, &request).await)? {
+            Some(response) => response,
+            None => {
+                request.include_fenced_brokers = false;
+                self.call_any(DESCRIBE_CLUSTER_VERSION, &request).await?
+            }
+        };
         Error::check(response.error_code)?;
         Ok(response)
     }
@@ -236,6 +243,7 @@ impl Cluster {
                     return Ok(response);
                 }
                 Err(error @ ClientError::Authentication(_)) => return Err(error.into()),
+                Err(error) if error.is_unsupported() => return Err(error.into()),
                 Err(error) => failed.push((address, error)),
             }
         }
@@ -270,17 +278,17 @@ impl Cluster {
                     (Instant::now(), connecting.await?)
                 }
             };
-            match connection.call(version, request).await {
+            match connection.call_negotiated(version, request).await {
                 // The broker may have restarted while the connection was idle.
                 Err(ClientError::Closed | ClientError::Io(_)) if is_reused => {}
-                Err(error) => return Err(error),
-                Ok(response) => {
+                Err(error) if !error.is_unsupported() => return Err(error),
+                outcome => {
                     let mut state = self.state.lock();
                     let idle = state.idle.entry(address.to_owned()).or_default();
                     if idle.len() < MAX_IDLE_CONNECTIONS_PER_BROKER {
                         idle.push((since, connection));
                     }
-                    return Ok(response);
+                    return outcome;
                 }
             }
         }
@@ -304,6 +312,14 @@ pub fn may(cluster: &DescribeClusterResponse, operation: Operation) -> bool {
     cluster.cluster_authorized_operations & Operation::bit_field([operation]) != 0
 }
 
+/// `None` if the broker is too old for the request.
+pub fn if_supported<T>(outcome: Result<T, Error>) -> Result<Option<T>, Error> {
+    match outcome {
+        Err(error) if error.status == StatusCode::NOT_IMPLEMENTED => Ok(None),
+        outcome => outcome.map(Some),
+    }
+}
+
 pub fn lookup<T: Copy>(values: &ByPartition<T>, topic: &str, partition: i32) -> Option<T> {
     values.get(topic)?.get(&partition).copied()
 }
@@ -319,6 +335,7 @@ fn options(timeout: Duration) -> Options {
 fn unreachable(address: &str, error: ClientError) -> Error {
     match error {
         ClientError::Authentication(_) => error.into(),
+        _ if error.is_unsupported() => error.into(),
         other => Error::unavailable(format!("the broker at {address} does not answer ({other})")),
     }
 }

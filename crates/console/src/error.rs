@@ -3,6 +3,7 @@
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use vltava_admin::failures::Failed;
+use vltava_admin::units;
 use vltava_client::{AdminError, ApiError, ClientError, ConsumeError};
 use vltava_types::ErrorCode;
 
@@ -75,6 +76,7 @@ impl From<ClientError> for Error {
         match error {
             ClientError::Authentication(cause) => Self::new(StatusCode::UNAUTHORIZED, cause),
             ClientError::Refused(code) => code.into(),
+            other if other.is_unsupported() => Self::new(StatusCode::NOT_IMPLEMENTED, other.to_string()),
             other => Self::unavailable(other.to_string()),
         }
     }
@@ -101,6 +103,12 @@ impl From<anyhow::Error> for Error {
             Ok(failed) => Self::new(Self::from(failed.cause).status, message),
             Err(_) => Self::invalid(message),
         }
+    }
+}
+
+impl From<units::Invalid> for Error {
+    fn from(error: units::Invalid) -> Self {
+        Self::invalid(error.to_string())
     }
 }
 

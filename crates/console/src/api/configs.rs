@@ -8,6 +8,7 @@ use serde::Deserialize;
 use serde_json::json;
 use vltava_acl::Operation;
 use vltava_admin::offers::can_set_broker_config;
+use vltava_admin::units::{config_text, config_value};
 use vltava_client::admin::{ConfigChange, ConfigResourceType};
 use vltava_client::{ApiError, ClientError};
 use vltava_protocol::make;
@@ -75,16 +76,24 @@ pub async fn of_broker(User { cluster, .. }: User, Query(Broker { id }): Query<B
 }
 
 pub async fn change_topic(User { cluster, .. }: User, Json(new): Json<TopicConfig>) -> Reply {
-    let changes = [ConfigChange { name: new.config, value: new.value }];
+    let changes = [change(new.config, new.value.as_deref())?];
     cluster.admin().await?.alter_configs(None, ConfigResourceType::Topic, &new.name, &changes).await?;
     done()
 }
 
 pub async fn change_broker(User { cluster, .. }: User, Json(new): Json<BrokerConfig>) -> Reply {
-    let changes = [ConfigChange { name: new.config, value: new.value }];
+    let changes = [change(new.config, new.value.as_deref())?];
     let name = new.id.map(|id| id.to_string()).unwrap_or_default();
     cluster.admin().await?.alter_configs(new.id, ConfigResourceType::Broker, &name, &changes).await?;
     done()
+}
+
+/// Turns the durations and sizes among typed configs into numbers.
+pub fn without_units(configs: impl IntoIterator<Item = (String, String)>) -> Result<Vec<(String, String)>, Error> {
+    configs
+        .into_iter()
+        .map(|(name, text)| config_value(&name, &text).map(|value| (name, value)).map_err(Error::from))
+        .collect()
 }
 
 /// The configs that have a value, from the broker at `address` or from any.
@@ -103,6 +112,11 @@ pub async fn values(
     let result = response.results.pop().ok_or(ClientError::Incomplete)?;
     Error::check(result.error_code)?;
     Ok(result.configs.into_iter().filter_map(|it| Some((it.name.to_string(), it.value?.to_string()))).collect())
+}
+
+fn change(name: String, text: Option<&str>) -> Result<ConfigChange, Error> {
+    let value = text.map(|text| config_value(&name, text)).transpose()?;
+    Ok(ConfigChange { name, value })
 }
 
 fn request(kind: ConfigResourceType, name: &str) -> DescribeConfigsRequest {
@@ -128,6 +142,7 @@ fn reply(
         json!({
             "name": config.name.as_str(),
             "value": config.value.as_deref(),
+            "text": config.value.as_deref().and_then(|value| config_text(config.name.as_str(), value)),
             "source": source_name(config.config_source),
             "sensitive": config.is_sensitive,
             "read_only": config.read_only,

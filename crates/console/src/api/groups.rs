@@ -29,7 +29,7 @@ use vltava_types::ErrorCode;
 
 use super::{Long, Named, Paging, Reply, done};
 use crate::Error;
-use crate::cluster::{Cluster, Layout, READ_TIMEOUT, address};
+use crate::cluster::{Cluster, Layout, READ_TIMEOUT, address, if_supported};
 use crate::sessions::User;
 
 const LIST_GROUPS_VERSION: i16 = 5;
@@ -42,14 +42,16 @@ const SHARE_VERSION: i16 = 1;
 
 /// No further round of fetches for the lag starts after this time.
 const FETCH_BUDGET: Duration = Duration::from_millis(80);
+/// The same for a list of all groups, whose order depends on every lag.
+const FULL_FETCH_BUDGET: Duration = Duration::from_secs(2);
 
 /// Groups in one round of OffsetFetch requests, which bounds the responses held at once.
 const GROUPS_PER_ROUND: usize = 250;
 
 #[derive(Deserialize)]
 pub struct Topics {
-    /// Separated by commas.
-    names: String,
+    /// Separated by commas. All if absent.
+    names: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -75,8 +77,12 @@ pub async fn list(
     let Listing { layout, groups, warnings } =
         listing(&cluster, &|kind| including.queues || kind != Kind::Share).await?;
     let (groups, page) = paging.select(groups);
-    let progress = progress_of_all(&cluster, &layout, &groups).await;
-    let lags = measure(&cluster, &progress, BTreeSet::new(), true).await?;
+    let mut progress = BTreeMap::new();
+    for groups in groups.chunks(GROUPS_PER_ROUND) {
+        progress.extend(progress_of_all(&cluster, &layout, groups).await);
+    }
+    let budget = if paging.all { FULL_FETCH_BUDGET } else { FETCH_BUDGET };
+    let lags = measure(&cluster, &progress, BTreeSet::new(), true, budget).await?;
     let groups = groups.iter().map(|(name, (coordinator, group))| {
         let mut row = row(group, progress.get(name).map(|progress| lags.total(progress, None)).unwrap_or_default());
         row["coordinator"] = json!(coordinator);
@@ -92,18 +98,21 @@ pub async fn of_topics(
     Query(topics): Query<Topics>,
     Query(including): Query<Including>,
 ) -> Reply {
-    let wanted: BTreeSet<&str> = topics.names.split(',').collect();
+    let wanted: Option<BTreeSet<&str>> = topics.names.as_ref().map(|names| names.split(',').collect());
     let Listing { layout, groups, warnings } =
         listing(&cluster, &|kind| including.queues || kind != Kind::Share).await?;
     let groups: Vec<_> = groups.into_iter().collect();
     let mut progress = BTreeMap::new();
     for groups in groups.chunks(GROUPS_PER_ROUND) {
         for (group, mut found) in progress_of_all(&cluster, &layout, groups).await {
-            found.retain_topics(&wanted);
+            if let Some(wanted) = &wanted {
+                found.retain_topics(wanted);
+            }
             progress.insert(group, found);
         }
     }
-    let lags = measure(&cluster, &progress, BTreeSet::new(), wanted.len() == 1).await?;
+    let with_time = wanted.is_some_and(|wanted| wanted.len() == 1);
+    let lags = measure(&cluster, &progress, BTreeSet::new(), with_time, FETCH_BUDGET).await?;
     let mut rows = Vec::new();
     for (name, (_, group)) in &groups {
         let Some(progress) = progress.get(name) else { continue };
@@ -128,7 +137,7 @@ pub async fn describe(User { cluster, .. }: User, Query(Named { name }): Query<N
     };
     let topics = group.partitions(&progress).into_iter().map(|(topic, _)| topic).collect();
     let progress = BTreeMap::from([(name.clone(), progress)]);
-    let lags = measure(&cluster, &progress, topics, true).await?;
+    let lags = measure(&cluster, &progress, topics, true, FETCH_BUDGET).await?;
     let partitions = group.rows_with_lag(&progress[&name], &lags).into_iter().map(|(row, lag)| {
         let shown = json!({
             "topic": row.topic,
@@ -239,6 +248,7 @@ async fn measure(
     groups: &BTreeMap<String, Progress>,
     mut topics: BTreeSet<String>,
     with_time: bool,
+    budget: Duration,
 ) -> Result<Lags, Error> {
     topics.extend(groups.values().flat_map(Progress::topics).cloned());
     let layout = cluster.layout(Some(Vec::from_iter(topics))).await?;
@@ -250,7 +260,7 @@ async fn measure(
     for progress in groups.values() {
         lags.add(progress, with_time, &cluster.record_times.lock());
     }
-    let deadline = Instant::now() + FETCH_BUDGET;
+    let deadline = Instant::now() + budget;
     while Instant::now() < deadline
         && let Some(requests) = lags.requests()
     {
@@ -295,17 +305,20 @@ async fn group(cluster: &Cluster, name: &str) -> Result<Group, Error> {
         return Error::check(group.error_code).map(|()| Group::of_classic_group((broker, group)));
     }
     let request = make!(ConsumerGroupDescribeRequest { group_ids: vec![name.into()] });
-    let group = cluster.call(&address, CONSUMER_GROUP_DESCRIBE_VERSION, &request).await?.groups.pop();
+    let response = if_supported(cluster.call(&address, CONSUMER_GROUP_DESCRIBE_VERSION, &request).await)?;
+    let group = response.and_then(|mut response| response.groups.pop());
     if let Some(group) = group.filter(|group| is_found(group.error_code)) {
         return Error::check(group.error_code).map(|()| Group::of_consumer_group((broker, group)));
     }
     let request = make!(ShareGroupDescribeRequest { group_ids: vec![name.into()] });
-    let group = cluster.call(&address, SHARE_VERSION, &request).await?.groups.pop();
+    let response = if_supported(cluster.call(&address, SHARE_VERSION, &request).await)?;
+    let group = response.and_then(|mut response| response.groups.pop());
     if let Some(group) = group.filter(|group| is_found(group.error_code)) {
         return Error::check(group.error_code).map(|()| Group::of_share_group((broker, group)));
     }
     let request = make!(StreamsGroupDescribeRequest { group_ids: vec![name.into()] });
-    let group = cluster.call(&address, STREAMS_GROUP_DESCRIBE_VERSION, &request).await?.groups.pop();
+    let response = if_supported(cluster.call(&address, STREAMS_GROUP_DESCRIBE_VERSION, &request).await)?;
+    let group = response.and_then(|mut response| response.groups.pop());
     let group = group.filter(|group| is_found(group.error_code)).ok_or(ErrorCode::GroupIdNotFound)?;
     Error::check(group.error_code)?;
     let layout = cluster.layout(Some(Vec::from_iter(input_topics(&group)))).await?;

@@ -161,6 +161,8 @@ struct Paging {
     q: String,
     /// From 0. A page beyond the end is the last one.
     page: usize,
+    /// Every page at once, for a table that is sorted or filtered.
+    all: bool,
     internal: bool,
 }
 
@@ -176,6 +178,9 @@ impl Paging {
         let wanted = self.q.trim().to_lowercase();
         let matching: Vec<_> = all.into_iter().filter(|(name, _)| name.to_lowercase().contains(&wanted)).collect();
         let total = matching.len();
+        if self.all {
+            return (matching, Page { index: 0, size: PAGE_SIZE, total });
+        }
         let index = self.page.min(total.saturating_sub(1) / PAGE_SIZE);
         (matching.into_iter().skip(index * PAGE_SIZE).take(PAGE_SIZE).collect(), Page { index, size: PAGE_SIZE, total })
     }
@@ -218,7 +223,7 @@ mod tests {
     #[test]
     fn a_page_beyond_the_end_is_the_last_page_of_the_matches() {
         let names = (0..120).flat_map(|index| [(format!("Orders-{index}"), ()), (format!("other-{index}"), ())]);
-        let (rows, page) = Paging { q: "orders".into(), page: usize::MAX, internal: false }.select(names);
+        let (rows, page) = Paging { q: "orders".into(), page: usize::MAX, ..Paging::default() }.select(names);
         assert_eq!((rows.len(), rows[0].0.as_str()), (20, "Orders-100"));
         assert_eq!(page, Page { index: 2, size: 50, total: 120 });
     }

@@ -35,9 +35,12 @@ pub async fn list(User { cluster, .. }: User, Query(paging): Query<Paging>) -> R
     let for_offsets = names.iter().map(|(broker, names)| (*broker, ShareOffsets::request(names))).collect();
     let members = cluster.call_each(&layout, DESCRIBE_VERSION, for_members).await;
     let offsets = cluster.call_each(&layout, DESCRIBE_OFFSETS_VERSION, for_offsets).await;
+    let members =
+        BTreeMap::from_iter(members.values().flatten().flat_map(|it| &it.groups).map(|it| (it.group_id.as_str(), it)));
+    let offsets =
+        BTreeMap::from_iter(offsets.values().flatten().flat_map(|it| &it.groups).map(|it| (it.group_id.as_str(), it)));
     let queues = queues.iter().map(|(name, _)| {
-        let described = members.values().flatten().flat_map(|it| &it.groups).find(|it| it.group_id.as_str() == name);
-        let offsets = offsets.values().flatten().flat_map(|it| &it.groups).find(|it| it.group_id.as_str() == name);
+        let (described, offsets) = (members.get(name.as_str()), offsets.get(name.as_str()));
         let offsets = offsets.and_then(|group| ShareOffsets::from_response(group).ok()).unwrap_or_default();
         json!({
             "name": name,

@@ -18,6 +18,9 @@ pub struct Wanted {
     name: String,
     /// If absent, wherever the group has offsets.
     topic: Option<String>,
+    /// All if empty.
+    #[serde(default)]
+    partitions: Vec<i32>,
     #[serde(flatten)]
     target: Target,
 }
@@ -40,11 +43,13 @@ enum Target {
     Shift(Long),
 }
 
-pub async fn preview(User { cluster, .. }: User, Json(Wanted { name, topic, target }): Json<Wanted>) -> Reply {
+pub async fn preview(User { cluster, .. }: User, Json(wanted): Json<Wanted>) -> Reply {
+    let Wanted { name, topic, partitions, target } = wanted;
     let (mut admin, mut warnings) = (cluster.admin().await?, Vec::<String>::new());
     let kind = reset::kind_of(&mut admin, &name).await.map_err(cause)?;
-    let plan =
-        reset::plan(&mut admin, &name, kind, topic.as_slice(), target.into(), &mut warnings).await.map_err(cause)?;
+    let plan = reset::plan_chosen(&mut admin, &name, kind, topic.as_slice(), &partitions, target.into(), &mut warnings)
+        .await
+        .map_err(cause)?;
     let basis = reset::basis(&mut admin, kind, &reset::new_offsets(&plan)).await.map_err(cause)?;
     let rows = plan.into_iter().map(|((topic, partition), change)| {
         let (old, new, end) = (change.old.map(Long), Long(change.new), Long(change.end));

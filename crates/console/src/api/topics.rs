@@ -118,7 +118,7 @@ pub async fn describe(User { cluster, .. }: User, Query(Named { name }): Query<N
 }
 
 pub async fn create(User { cluster, .. }: User, Json(new): Json<NewTopic>) -> Reply {
-    let configs = Vec::from_iter(new.configs);
+    let configs = super::configs::without_units(new.configs)?;
     topics::create(&mut cluster.admin().await?, &new.name, new.partitions, new.replication_factor, &configs).await?;
     done()
 }

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use vltava_admin::inventory::Kind;
 use vltava_admin::mirrors::messages::Settings;
 use vltava_admin::mirrors::status::MirrorStatus;
+use vltava_admin::units::Unit;
 use vltava_security::SecurityProtocol;
 use vltava_security::sasl::Mechanism;
 use vltava_types::HostPort;
@@ -29,7 +30,8 @@ pub struct Form {
     acls: Option<bool>,
     quotas: Option<bool>,
     skip_deleted: Option<bool>,
-    throttle: Option<Long>,
+    /// As the user typed it.
+    throttle: Option<String>,
     leave_behind: Option<BTreeSet<Kind>>,
 }
 
@@ -71,7 +73,7 @@ impl Form {
             copies_acls: self.acls,
             copies_quotas: self.quotas,
             skips_deleted: self.skip_deleted,
-            throttle: self.throttle.map(|Long(bytes)| bytes),
+            throttle: self.throttle.as_deref().map(|text| Unit::BytesPerSecond.parse(text)).transpose()?,
             is_paused: None,
             leaves_behind: self.leave_behind.clone(),
         })

@@ -10,7 +10,9 @@ use serde_json::json;
 use vltava_admin::place::Place;
 use vltava_admin::queues::redrive::{self, Counts, Redriven, Request};
 use vltava_admin::queues::{self, Settings};
+use vltava_admin::units::Unit;
 
+use crate::api::configs::without_units;
 use crate::api::{Long, Named, Reply, done};
 use crate::jobs::Kind;
 use crate::sessions::User;
@@ -22,15 +24,13 @@ pub struct NewQueue {
     topics: Vec<String>,
     #[serde(flatten)]
     start: Start,
-    #[serde(with = "SettingsForm")]
-    settings: Settings,
+    settings: SettingsForm,
 }
 
 #[derive(Deserialize)]
 pub struct NewSettings {
     name: String,
-    #[serde(with = "SettingsForm")]
-    settings: Settings,
+    settings: SettingsForm,
 }
 
 #[derive(Deserialize)]
@@ -62,17 +62,23 @@ enum Start {
 }
 
 #[derive(Deserialize)]
-#[serde(remote = "Settings")]
 struct SettingsForm {
     delivery_limit: Option<i32>,
-    lock_ms: Option<i32>,
-    backoff_ms: Option<i32>,
-    max_backoff_ms: Option<i32>,
+    lock_ms: Option<TypedDuration>,
+    backoff_ms: Option<TypedDuration>,
+    max_backoff_ms: Option<TypedDuration>,
     dead_letter_topic: Option<String>,
     #[serde(default)]
     no_dead_letters: bool,
     #[serde(default)]
     configs: Vec<(String, String)>,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum TypedDuration {
+    Milliseconds(i32),
+    Text(String),
 }
 
 pub async fn create(User { cluster, .. }: User, Json(new): Json<NewQueue>) -> Reply {
@@ -83,13 +89,14 @@ pub async fn create(User { cluster, .. }: User, Json(new): Json<NewQueue>) -> Re
         Start::Time(Long(time)) => Place::Time(time.max(0)),
     };
     let mut notices = Vec::<String>::new();
-    queues::create(&mut cluster.admin().await?, &new.name, &new.topics, from, new.settings, &mut notices).await?;
+    queues::create(&mut cluster.admin().await?, &new.name, &new.topics, from, new.settings.read()?, &mut notices)
+        .await?;
     Ok(Json(json!({ "notices": notices })))
 }
 
 pub async fn configure(User { cluster, .. }: User, Json(new): Json<NewSettings>) -> Reply {
     let mut notices = Vec::<String>::new();
-    queues::configure(&mut cluster.admin().await?, &new.name, new.settings, &mut notices).await?;
+    queues::configure(&mut cluster.admin().await?, &new.name, new.settings.read()?, &mut notices).await?;
     Ok(Json(json!({ "notices": notices })))
 }
 
@@ -132,4 +139,26 @@ pub async fn redrive(user: User, State(shared): State<Arc<Shared>>, Json(wanted)
         Ok(json!({ "partitions": rows.collect::<Vec<_>>(), "notices": notices, "failure": failure }))
     });
     started.map(Json)
+}
+
+impl SettingsForm {
+    fn read(self) -> Result<Settings, Error> {
+        let milliseconds = |duration: TypedDuration| match duration {
+            TypedDuration::Milliseconds(number) => Ok(number),
+            TypedDuration::Text(text) => {
+                let invalid = |cause: &dyn std::fmt::Display| Error::invalid(format!("{text:?}: {cause}"));
+                let number = Unit::MILLISECONDS.parse(&text).map_err(|error| invalid(&error))?;
+                i32::try_from(number).map_err(|_| invalid(&"the duration is too long"))
+            }
+        };
+        Ok(Settings {
+            delivery_limit: self.delivery_limit,
+            lock_ms: self.lock_ms.map(milliseconds).transpose()?,
+            backoff_ms: self.backoff_ms.map(milliseconds).transpose()?,
+            max_backoff_ms: self.max_backoff_ms.map(milliseconds).transpose()?,
+            dead_letter_topic: self.dead_letter_topic,
+            no_dead_letters: self.no_dead_letters,
+            configs: without_units(self.configs)?,
+        })
+    }
 }
