@@ -232,6 +232,7 @@ impl SinkTask<'_> {
     async fn commit(&mut self, undone: &[ConsumerRecord]) -> anyhow::Result<()> {
         let mut offsets = self.positions(undone);
         if offsets == self.committed && self.sink.as_recoverable().is_none() {
+            self.sink.take_gaps().into_iter().for_each(|gap| self.context.on_gap(gap));
             return Ok(());
         }
         let flushed = self.sink.flush().await;
