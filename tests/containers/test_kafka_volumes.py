@@ -1,42 +1,17 @@
 """A compose file changes its image from Apache Kafka to Vltava, keeps its volumes, and changes back."""
 
 import json
-import shutil
-import subprocess
-from pathlib import Path
 
-import pytest
+import kafka_images
 from confluent_kafka import Producer
 
 from harness.history import read_all
-from harness.kafka import CLUSTER_ID, QUICK_START_JVM, class_path
+from harness.kafka import CLUSTER_ID, class_path
 from harness.processes import wait_for
 
 NODES = {f"kafka-{node}": node for node in (1, 2, 3)}
 BOOTSTRAP = ",".join(f"localhost:{9091 + node}" for node in NODES.values())
-KAFKA, VLTAVA = "vltava-test/kafka", "vltava"
-JAVA = f"/opt/java/bin/java {' '.join(QUICK_START_JVM)} -Xms64m -cp '/opt/jars/*'"
-START = rf"""env | sed -n 's/^KAFKA_//p' | while IFS== read -r name value; do
-    echo "$(echo "$name" | tr A-Z_ a-z.)=$value"
-done >/tmp/server.properties
-{JAVA} kafka.tools.StorageTool format --ignore-formatted -t "$CLUSTER_ID" -c /tmp/server.properties
-exec {JAVA} kafka.Kafka /tmp/server.properties
-"""
-
-
-@pytest.fixture
-def kafka_image(tmp_path):
-    """A stand-in for `apache/kafka`: Kafka's jars, configured by KAFKA_* variables."""
-    context = tmp_path / "image"
-    (context / "root/opt/jars").mkdir(parents=True)
-    for jar in class_path().split(":"):
-        shutil.copy(jar, context / "root/opt/jars")
-    subprocess.run([Path(__file__).with_name("images") / "add-java", context / "root"], check=True)
-    (context / "root/opt/start").write_text(START)
-    (context / "Dockerfile").write_text(
-        'FROM vltava:shell\nCOPY root /\nHEALTHCHECK NONE\nENTRYPOINT ["/bin/sh", "/opt/start"]\n'
-    )
-    subprocess.run(["docker", "build", "--quiet", "--tag", KAFKA, context], check=True)
+VLTAVA = "vltava"
 
 
 def compose_file(directory, image, **added):
@@ -73,8 +48,9 @@ def values():
     return list(read_all(BOOTSTRAP, "orders", 1).values())
 
 
-def test_a_compose_file_starts_on_kafkas_volumes_and_is_reverted(compose, kafka_image, tmp_path):
-    project = compose(compose_file(tmp_path, KAFKA))
+def test_a_compose_file_starts_on_kafkas_volumes_and_is_reverted(compose, tmp_path):
+    kafka = kafka_images.build("apache", class_path())
+    project = compose(compose_file(tmp_path, kafka))
     write(b"before")
 
     compose_file(tmp_path, VLTAVA)
@@ -90,7 +66,7 @@ def test_a_compose_file_starts_on_kafkas_volumes_and_is_reverted(compose, kafka_
     project.run("stop")
     for name in NODES:
         project.run("run", "--rm", "-T", name, "import-kafka", "--revert")
-    compose_file(tmp_path, KAFKA)
+    compose_file(tmp_path, kafka)
     project.run("up", "--detach")
     write(b"again")
     assert values() == [b"before", b"again"]

@@ -20,6 +20,7 @@ class Runbook:
         addresses = {"kafka-1:9092": kafka.bootstrap, "vltava-1:9092": vltava.bootstrap,
                      "connect-1:8083": self.worker.url}
         page = re.sub(r"[a-z]+-1:\d+", lambda address: addresses[address[0]], PAGE.read_text())
+        page = page.partition("## A compose file")[0]
         blocks: list[str] = re.findall(r"```sh\n(.*?)```", page, re.DOTALL)
         self.check, self.copy, self.switch, self.back_before, self.back_after, self.completion = blocks
         if not (directory / "vltava").exists():
