@@ -50,7 +50,7 @@ def read(settings: dict[str, object]) -> None:
     committed = retry(lambda: consumer.committed(partitions, TIMEOUT_S))
     consumer.assign([TopicPartition("orders", partition, 0) for partition in PARTITIONS])
     records: list[list[tuple[int, str]]] = [[] for _ in PARTITIONS]
-    ended = set()
+    ended: set[int] = set()
     while len(ended) < len(PARTITIONS):
         message = consumer.poll(TIMEOUT_S)
         if not message.error():
