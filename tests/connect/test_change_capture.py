@@ -370,7 +370,7 @@ def test_unchanged_values_of_partitions_and_decimal_arrays(worker, cluster, sour
         INSERT INTO d SELECT 1, array_agg(n) FROM generate_series(1, 1000) n""")
     reconfigure(worker, source, name, {"publish.via.partition.root": "true"})
     wait_for_offset(worker, name)
-    expect_warnings(worker, name, "public.d.a has no placeholder", "public.leaf gets a snapshot but no changes")
+    expect_warnings(worker, name, "public.d.a has no placeholder")
     source.sql("UPDATE t SET id = 2; UPDATE d SET id = 1")
     expect_failure(worker, name, "column public.d.a", "decimal.handling.mode=string")
     expect_warnings(worker, name, 'ALTER TABLE "public"."leaf" REPLICA IDENTITY FULL')
@@ -389,7 +389,7 @@ def test_an_unknown_signal_and_a_partitioned_tables_topic_get_warnings(worker, s
     wait_for_offset(worker, name)
     source.sql("INSERT INTO t VALUES (2)")
     catch_up(worker, source, name)
-    expect_warnings(worker, name, "signal 2 was ignored", "channels has no effect", "public.p gets a snapshot")
+    expect_warnings(worker, name, "signal 2 was ignored", "channels has no effect", "topics of its partitions")
 
 
 @pytest.mark.long

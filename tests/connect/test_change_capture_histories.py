@@ -1,7 +1,6 @@
 """A sample of seeded histories on real servers. The state machine's own tests run thousands on a model."""
 
 import random
-import re
 import threading
 from contextlib import ExitStack
 
@@ -164,8 +163,8 @@ def test_a_history_ends_with_equal_tables_or_a_named_gap(
         assert expect_copy(worker, cluster, server, name, table) == [] or removes_any
         if copy:
             copy.expect(cluster, table)
-    # A rewrite and a restart of the database can hide a loss, so their gaps need no other cause.
-    certain = [gap for gap in gaps(worker, name).splitlines() if not re.search("been unlogged|if it was restored", gap)]
+    # A restart of the database can hide a loss, so its gap needs no other cause.
+    certain = [gap for gap in gaps(worker, name).splitlines() if "if it was restored" not in gap]
     assert application.errors == [] and (removes_any or not certain)
 
     # A restore that undoes a delivered change stops the task, however far the WAL grows.

@@ -39,6 +39,7 @@ ROUTER = {
     "transforms.r.topic.replacement": "$1",
     "transforms.r.key.enforce.uniqueness": "false",
 }
+STRICT = {"vltava.suspected.gaps.enable": "true"}
 #: Its tables cannot become unlogged.
 FILTERED = {"publication.autocreate.mode": "filtered"}
 TOASTED = "CREATE TABLE t (id int PRIMARY KEY, price int, note text)"
@@ -50,15 +51,15 @@ SIGNALS = "CREATE TABLE signals (id text PRIMARY KEY, type text NOT NULL, data t
 #: The table with the rows 1 and 11, the settings, the migration, and the rows that the copy keeps with a gap.
 MIGRATIONS = {
     "swap": (PLAIN, {}, f"{STAGED} DROP TABLE t; ALTER TABLE n RENAME TO t", [1, 11]),
-    "type": (PLAIN, FILTERED, "ALTER TABLE t ALTER price TYPE bigint USING price * 100", []),
+    "type": (PLAIN, {}, "ALTER TABLE t ALTER price TYPE bigint USING price * 100", []),
     "values": (PLAIN, FILTERED, "ALTER TABLE t ALTER price TYPE int USING price * 100", []),
     "column": (PLAIN, {}, "ALTER TABLE t RENAME price TO cost", []),
     "filled": (PLAIN, {}, "ALTER TABLE t ADD a int; UPDATE t SET a = 1; ALTER TABLE t RENAME a TO b", []),
     "default": (PLAIN, {}, "ALTER TABLE t ADD n int DEFAULT 7", []),
     "django": (PARTITIONED, ROOT, "ALTER TABLE t ADD n int DEFAULT 7; ALTER TABLE t ALTER n DROP DEFAULT", []),
     "readded": (PLAIN, {}, "ALTER TABLE t DROP price; ALTER TABLE t ADD price bigint", []),
-    "shifted": (PLAIN, {}, "ALTER TABLE t ALTER id TYPE int USING id + 100", [1, 11]),
-    "unlogged": (TOASTED, {}, UNLOGGED, [1, 11]),
+    "shifted": (PLAIN, STRICT, "ALTER TABLE t ALTER id TYPE int USING id + 100", [1, 11]),
+    "unlogged": (TOASTED, STRICT, UNLOGGED, [1, 11]),
     "truncated": (PLAIN, {"skipped.operations": ""}, "TRUNCATE t", [1, 11]),
     "label": (
         "CREATE TYPE mood AS ENUM ('sad'); CREATE TABLE t (id int PRIMARY KEY, price int, m mood DEFAULT 'sad')",
@@ -74,17 +75,30 @@ MIGRATIONS = {
 
 #: Likewise, but one step erases the evidence of another.
 HIDING_MIGRATIONS = {
-    "untoasted": (PLAIN, {}, UNLOGGED, [1, 11]),
-    "both": (TOASTED, {}, f"{UNLOGGED}; ALTER TABLE t ALTER price TYPE bigint", [1, 11]),
+    "untoasted": (PLAIN, STRICT, UNLOGGED, [1, 11]),
+    "both": (TOASTED, STRICT, f"{UNLOGGED}; ALTER TABLE t ALTER price TYPE bigint", [1, 11]),
     "reloaded": (PLAIN, {}, RELOAD, []),
-    "reloaded_unlogged": (PLAIN, {}, f"{RELOAD} {UNLOGGED}", [3, 12]),
-    "reloaded_shifted": (PLAIN, FILTERED, f"{RELOAD} ALTER TABLE t ALTER id TYPE int USING id + 100", [3, 12]),
-    "reloaded_emptied": (PARTITIONED, ROOT, f"{RELOAD} TRUNCATE t_2", [12]),
-    "emptied_altered": (PARTITIONED, ROOT, "TRUNCATE t_2; ALTER TABLE t ALTER price TYPE bigint", [11]),
+    "reloaded_unlogged": (PLAIN, STRICT, f"{RELOAD} {UNLOGGED}", [3, 12]),
+    "reloaded_shifted": (PLAIN, STRICT, f"{RELOAD} ALTER TABLE t ALTER id TYPE int USING id + 100", [3, 12]),
+    "reloaded_emptied": (PARTITIONED, STRICT, f"{RELOAD} TRUNCATE t_2", [12]),
+    "emptied_altered": (PARTITIONED, STRICT, "TRUNCATE t_2; ALTER TABLE t ALTER price TYPE bigint", [11]),
     "both_truncated": (f"CREATE TABLE u (id int PRIMARY KEY); {PLAIN}", {}, "SAVEPOINT a; TRUNCATE u, t", []),
     "brief_partition": (PARTITIONED, ROOT, f"{THIRD} DROP TABLE t_3", [21]),
-    "new_partition": (PARTITIONED, ROOT, f"{THIRD} TRUNCATE t_3", [21]),
+    "new_partition": (PARTITIONED, STRICT, f"{THIRD} TRUNCATE t_3", [21]),
     "brief_column": (PLAIN, {}, "ALTER TABLE t ADD a int; UPDATE t SET a = 1; ALTER TABLE t DROP a, ADD a int", []),
+}
+
+#: The table with the rows 1 and 11, the maintenance, the rows that are read afterwards, and a warning or none at all.
+MAINTENANCE = {
+    "vacuum": (PLAIN, "VACUUM FULL t", [], "if it was unlogged"),
+    "toasted": (TOASTED, "VACUUM FULL t", [], ""),
+    "defaulted": (f"{TOASTED}; ALTER TABLE t ADD n int DEFAULT 7", "VACUUM FULL t", [], ""),
+    "dropped": (PLAIN, "ALTER TABLE t DROP price; VACUUM FULL t", [], "if it was unlogged"),
+    "partitioned": (PARTITIONED, "VACUUM FULL t", [], "if that was truncated"),
+    "empty": (PARTITIONED, "CREATE TABLE t_3 PARTITION OF t FOR VALUES FROM (20) TO (30)", [], ""),
+    "attached": (PARTITIONED, "CREATE TABLE n (LIKE t); ALTER TABLE t ATTACH PARTITION n DEFAULT", [], "attached"),
+    "filled": (PARTITIONED, f"{STAGED} ALTER TABLE t ATTACH PARTITION n DEFAULT", [25], "attached"),
+    "widened": (PLAIN, "ALTER TABLE t ALTER id TYPE bigint", [1, 11], "if the key's values changed"),
 }
 
 
@@ -125,6 +139,88 @@ def test_a_migration_that_hides_another_is_copied_or_is_a_gap(worker, cluster, d
     migrate(worker, cluster, database, HIDING_MIGRATIONS)
 
 
+def test_routine_maintenance_is_no_gap_and_reads_only_what_may_differ(worker, cluster, database):
+    sources = {f"routine_{case}": database.create(f"routine_{case}") for case in MAINTENANCE}
+    cases = [(*pair, *case) for pair, case in zip(sources.items(), MAINTENANCE.values(), strict=True)]
+    settings = {"table.include.list": "public.t", "signal.data.collection": "public.signals"}
+    for name, source, table, *_ in cases:
+        source.sql(f"{table}; {SIGNALS}; INSERT INTO t VALUES (1, 1), (11, 2)")
+        reconfigure(worker, source, name, settings)
+    for name, source, _, maintenance, *_ in cases:
+        wait_for_offset(worker, name)
+        source.sql(f"{maintenance}; INSERT INTO t VALUES (2)")
+        # A signal is carried out at a survey.
+        signal(source, "resume-snapshot")
+    for name, source, _, _, reread, warning in cases:
+        catch_up(worker, source, name)
+        task, changes = worker.task(name), [event[:2] for event in events(cluster, name)]
+        assert [change for change in changes[2:] if change != ("r", 2)] == [("c", 2), *(("r", id) for id in reread)]
+        assert not task["gaps"] and warning in "".join(task["warnings"]) and bool(warning) == bool(task["warnings"])
+
+
+def test_partitions_are_read_once_under_the_names_of_their_changes(worker, cluster, database):
+    for name, settings, topics in [("leaves", {}, {"public.t_1", "public.t_2"}), ("roots", ROOT, {"public.t"})]:
+        source = database.create(name)
+        source.sql(f"{PARTITIONED}; INSERT INTO t VALUES (1), (11)")
+        reconfigure(worker, source, name, settings)
+        wait_for_offset(worker, name)
+        assert set(read(cluster, name)) == topics and not worker.task(name)["gaps"]
+
+
+def command(worker, *arguments):
+    done = subprocess.run([binary(), "connect", *arguments, "--url", worker.url], capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
+    return done.stderr
+
+
+def expect_gaps(worker, name, count):
+    wait_for(f"{count} gaps", lambda: worker.task(name).get("gaps") == count, TIMEOUT)
+    assert bool(worker.task(name)["last_gap"]) == bool(count)
+
+
+def test_a_backfill_clears_only_the_gaps_that_it_repairs(worker, source, name):
+    source.sql(f"{PLAIN}; CREATE TABLE u (LIKE t INCLUDING ALL); INSERT INTO t VALUES (1)")
+    reconfigure(worker, source, name, {"snapshot.mode": "no_data"})
+    wait_for_offset(worker, name)
+    source.sql("ALTER TABLE t ADD n int DEFAULT 7; INSERT INTO t VALUES (2)")
+    expect_gaps(worker, name, 1)
+    for table, count in [("u", 1), ("t", 0)]:
+        command(worker, "snapshot", name, f"public.{table}")
+        catch_up(worker, source, name)
+        expect_gaps(worker, name, count)
+    assert "vltava_gaps" not in offset(worker, name)
+
+    source.sql("TRUNCATE t")
+    expect_gaps(worker, name, 1)
+    command(worker, "snapshot", name, "public.t")
+    catch_up(worker, source, name)
+    expect_gaps(worker, name, 1)
+
+
+@pytest.mark.parametrize("kind", ["standalone", pytest.param("distributed", marks=pytest.mark.long)])
+def test_the_command_acknowledges_gaps(make_worker, cluster, database, kind):
+    name, source = f"acknowledged_{kind}", database.create(f"acknowledged_{kind}")
+    # With the default interval, the status shows a gap long before the stored offset has it.
+    if kind == "distributed":
+        worker = make_worker(PLAIN_JSON | group_settings(name), DistributedWorker).start()
+    else:
+        worker = make_worker(PLAIN_JSON).start()
+    source.sql(f"{PLAIN}; INSERT INTO t VALUES (1)")
+    reconfigure(worker, source, name, {})
+    wait_for_offset(worker, name)
+    for is_stopped in (False, True):
+        source.sql("TRUNCATE t")
+        expect_gaps(worker, name, 1)
+        if is_stopped:
+            switch(worker, name, "stop")
+        assert ("when it is resumed" in command(worker, "acknowledge-gaps", name)) == is_stopped
+        switch(worker, name, "resume")
+        expect_gaps(worker, name, 0)
+    command(worker, "acknowledge-gaps", name)
+    (stored,) = worker.call("GET", f"/connectors/{name}/offsets")[1]["offsets"]
+    assert "vltava_gaps" not in stored["offset"] and events(cluster, name) == [("r", 1, None)]
+
+
 def migrate(worker, cluster, database, migrations):
     sources = {f"migration_{case}": database.create(f"migration_{case}") for case in migrations}
     cases = [(*pair, *case) for pair, case in zip(sources.items(), migrations.values(), strict=True)]
@@ -149,7 +245,7 @@ def test_what_no_single_survey_shows_is_a_gap_that_keeps_its_name(worker, databa
     publication = "CREATE PUBLICATION dbz_publication FOR TABLE t WITH (publish = 'insert, update, delete')"
     rename = "ALTER TABLE t RENAME id TO code; INSERT INTO t VALUES (1)"
     cases = {
-        "root": (PARTITIONED, {}, "", "not published under its name"),
+        "root": (PARTITIONED, {"publish.via.partition.root": "false"}, "", "not published under its name"),
         "operations": (f"{PLAIN}; {publication}", {}, "", "leaves out"),
         "unlogged": (f"{PARTITIONED}; ALTER TABLE t_2 SET UNLOGGED", ROOT, "", "unlogged partition"),
         "identity": (identity, {}, "", "lacks a column of its key"),
@@ -336,7 +432,7 @@ def test_the_command_starts_a_snapshot_that_continues_after_a_failure(make_worke
             FROM generate_series(1, 8) n""")
     reconfigure(worker, source, name, {"snapshot.mode": "no_data", "incremental.snapshot.chunk.size": 2})
     wait_for_offset(worker, name)
-    subprocess.run([binary(), "connect", "snapshot", name, "public.t", "--url", worker.url], check=True)
+    command(worker, "snapshot", name, "public.t")
     expect_failure(worker, name, "a row that was read from public.t")
     # An unread row moves to a key that was passed, and the stream lacks its note.
     source.sql("DELETE FROM t WHERE id = 5; UPDATE t SET id = 0 WHERE id = 8")

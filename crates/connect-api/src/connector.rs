@@ -61,6 +61,8 @@ pub struct SourceBatch {
     #[doc(hidden)]
     pub earlier_gaps: Option<(u64, i64, String)>,
     #[doc(hidden)]
+    pub withdraws_gaps: bool,
+    #[doc(hidden)]
     pub positions: Positions,
 }
 
@@ -117,6 +119,11 @@ impl SourceBatch {
     /// the worker. `last_time_ms` counts from 1970.
     pub fn recall_gaps(&mut self, count: u64, last_time_ms: i64, last: impl Into<String>) {
         self.earlier_gaps = Some((count, last_time_ms, last.into()));
+    }
+
+    /// Removes the gaps of earlier batches from the status, because they are repaired or acknowledged.
+    pub const fn withdraw_gaps(&mut self) {
+        self.withdraws_gaps = true;
     }
 
     /// Gives the position of `records[index]`. The worker asks for few records. Without positions, an

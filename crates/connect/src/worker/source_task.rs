@@ -149,9 +149,13 @@ impl SourceTask<'_> {
             warnings,
             withdrawn_warnings,
             earlier_gaps,
+            withdraws_gaps,
             positions,
             ..
         } = batch;
+        if withdraws_gaps {
+            self.context.status.update(|report| (report.gaps, report.last_gap) = (0, None));
+        }
         if let Some((count, time_ms, last)) = earlier_gaps {
             self.context.status.on_earlier_gaps(count, time_ms, self.context.scrub(last));
         }

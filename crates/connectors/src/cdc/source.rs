@@ -25,7 +25,8 @@ use super::settings::SETTINGS;
 
 const REPLACES_NULLS: &str = "value.converter.replace.null.with.default";
 
-const REQUEST_FIELD: &str = "vltava_signal";
+const SIGNAL_FIELD: &str = "vltava_signal";
+const ACKNOWLEDGEMENT_FIELD: &str = "vltava_acknowledged";
 
 pub struct ChangeSource {
     config: Config,
@@ -36,11 +37,12 @@ pub struct ChangeSource {
     requests: Requests,
 }
 
-/// The signals that `vltava connect snapshot` has left among the offsets, each in a source partition of its own. So the
+/// The requests that `vltava connect` has left among the offsets, each in a source partition of its own. So the
 /// command never writes the connector's offset, which a stopping task might still advance.
 #[derive(Default)]
 struct Requests {
     signals: Vec<Signal>,
+    clears_gaps: bool,
     partitions: Vec<Value>,
     /// Whether the connector's committed offset has the signals, so that the partitions can be deleted.
     is_taken: bool,
@@ -87,12 +89,22 @@ impl Source for ChangeSource {
     }
 
     fn resume(&mut self, offsets: &Offsets) -> anyhow::Result<()> {
-        self.state = State::New(offsets.get(&partition(&self.prefix)).map(stored::decode).transpose()?.map(Box::new));
+        let mut own = offsets.get(&partition(&self.prefix)).cloned();
         self.requests = Requests::default();
-        for (partition, request) in offsets.iter().filter(|(partition, _)| partition.get(REQUEST_FIELD).is_some()) {
-            self.requests.signals.extend(stored::decode_request(request)?);
+        for (partition, request) in offsets.iter() {
+            if partition.get(SIGNAL_FIELD).is_some() {
+                self.requests.signals.extend(stored::decode_request(request)?);
+            } else if partition.get(ACKNOWLEDGEMENT_FIELD).is_some() {
+                // It clears only the gaps that the command has seen.
+                let gaps = own.as_mut().and_then(|offset| offset.get_mut("vltava_gaps"));
+                gaps.filter(|gaps| **gaps == request["gaps"]).map(Value::take);
+                self.requests.clears_gaps = true;
+            } else {
+                continue;
+            }
             self.requests.partitions.push(partition.clone());
         }
+        self.state = State::New(own.as_ref().map(stored::decode).transpose()?.map(Box::new));
         Ok(())
     }
 
@@ -102,7 +114,9 @@ impl Source for ChangeSource {
             State::New(stored) => {
                 let stored = stored.take().map(|offset| *offset);
                 if let Some(gaps) = stored.as_ref().and_then(|offset| offset.gaps.as_ref()) {
-                    batch.recall_gaps(gaps.count, gaps.last_time_ms, gaps.summary());
+                    batch.recall_gaps(gaps.count, gaps.last_time_ms, gaps.with_earlier(&gaps.last));
+                } else if self.requests.clears_gaps {
+                    batch.withdraw_gaps();
                 }
                 self.state = State::Starting(self.start(stored)?);
             }
@@ -114,7 +128,7 @@ impl Source for ChangeSource {
             },
             State::Running(run) => {
                 if let Err(error) = run.poll(&mut batch).await {
-                    let offset = run.offset().clone();
+                    let offset = run.machine().offset().clone();
                     if offset.loss.is_none() {
                         return Err(error);
                     }
@@ -123,7 +137,7 @@ impl Source for ChangeSource {
             }
             State::Failed(error) => return Err(std::mem::replace(error, anyhow::anyhow!("the start has failed"))),
         }
-        if self.requests.is_taken && !batch.offsets.is_empty() {
+        if (self.requests.is_taken || self.requests.signals.is_empty()) && !batch.offsets.is_empty() {
             let partitions = std::mem::take(&mut self.requests).partitions;
             batch.needs_commit |= !partitions.is_empty();
             partitions.into_iter().for_each(|partition| batch.offsets.insert(partition, Value::Null));
@@ -141,7 +155,7 @@ impl Source for ChangeSource {
     fn on_stop(&mut self, committed: &Offsets) -> Offsets {
         let State::Running(run) = &self.state else { return Offsets::default() };
         let latest = committed.get(&partition(&self.prefix)).and_then(|offset| stored::decode(offset).ok());
-        let last = latest.and_then(|latest| run.last_offset(latest));
+        let last = latest.and_then(|latest| run.machine().last_offset(latest));
         last.map(|offset| to_offsets(&offset, &self.prefix)).unwrap_or_default()
     }
 }

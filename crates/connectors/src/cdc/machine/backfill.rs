@@ -24,12 +24,15 @@ pub(crate) struct Backfills {
     pub(crate) is_paused: bool,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Backfill {
     pub(crate) table: u32,
     /// A signal's condition for the rows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) filter: Option<String>,
+    /// The only partition to read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) partition: Option<u32>,
     /// The last row that was read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) last: Option<Bound>,
@@ -64,22 +67,9 @@ pub(crate) enum Task {
     Finish,
 }
 
-impl Backfills {
-    /// Replaces the backfills that the new one includes. Returns whether the first has changed.
-    pub(crate) fn request(&mut self, table: u32, filter: Option<String>) -> bool {
-        let is_paused = self.is_paused;
-        let has_changed = self.cancel(|other| other.table == table && (filter.is_none() || other.filter == filter));
-        self.queue.push_back(Backfill { table, filter, last: None });
-        self.is_paused = is_paused;
-        has_changed
-    }
-
-    /// Returns whether the first has changed.
-    pub(crate) fn cancel(&mut self, is_cancelled: impl Fn(&Backfill) -> bool) -> bool {
-        let has_changed = self.queue.front().is_some_and(&is_cancelled);
-        self.queue.retain(|backfill| !is_cancelled(backfill));
-        self.is_paused &= !self.queue.is_empty();
-        has_changed
+impl Backfill {
+    pub(crate) const fn is_whole(&self) -> bool {
+        self.filter.is_none() && self.partition.is_none()
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::backfill::{Backfill, Task};
 use super::cursor::{Bound, Cursor, Key};
-use super::ledger::{Ledger, Notice, PendingSurvey, SNAPSHOT_COMMAND};
+use super::ledger::{Ledger, Notice, PendingSurvey};
 use super::offset::{Offset, SENDING};
 use super::position::{Commit, LogicalMessage, Lsn, MessageKind, Progress};
 use super::rereads::Rereads;
@@ -153,8 +153,8 @@ impl Machine {
         };
         // Before the first record, so that a restart knows from where the records' changes must be replayed.
         let reported = Reported { progress: offset.progress, revision: 0, time_ms: now_ms, needs_commit: true };
-        let mut ledger = Ledger::new(offset, seen_end, now_ms);
-        gap.into_iter().for_each(|gap| ledger.report_gap(gap));
+        let mut ledger = Ledger::new(offset, seen_end, policy.reports_suspected_gaps, now_ms);
+        gap.into_iter().for_each(|gap| ledger.report_gap(&gap, BTreeSet::new(), false));
         if let Some(survey) = &opened.survey {
             ledger.on_start(survey, if continues { &opened.added } else { &[] });
         }
@@ -199,7 +199,7 @@ impl Machine {
 
     /// For a gap that the database's side has found, and is about to report.
     pub(crate) fn record_gap(&mut self, description: &mut String) {
-        *description = self.ledger.offset.record_gap(description, BTreeSet::new(), self.ledger.now_ms);
+        *description = self.ledger.offset.record_gap(description, BTreeSet::new(), false, self.ledger.now_ms);
         self.ledger.revision += 1;
     }
 
@@ -229,8 +229,7 @@ impl Machine {
             (Some(Task::ListWriters), Some(backfill)) => Step::ListWriters(backfill.table),
             (Some(Task::ReadChunk), Some(backfill)) => Step::ReadChunk(backfill.clone(), self.ledger.reader.streamed()),
             (Some(Task::Finish), _) => {
-                let name = self.ledger.end_backfill();
-                self.ledger.notices.push(Notice::Progress(format!("the incremental snapshot of {name} is complete")));
+                self.ledger.end_backfill(None);
                 self.reported.needs_commit = true;
                 self.next(now_ms)
             }
@@ -509,12 +508,7 @@ impl Machine {
                     self.warn_of_wait();
                 }
             }
-            Chunk::Unreadable(cause) => {
-                let name = ledger.end_backfill();
-                ledger.report_gap(format!(
-                    "the incremental snapshot of {name} is incomplete: {cause}; {SNAPSHOT_COMMAND} starts another"
-                ));
-            }
+            Chunk::Unreadable(cause) => ledger.end_backfill(Some(cause)),
         }
     }
 

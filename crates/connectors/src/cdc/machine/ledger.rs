@@ -1,21 +1,27 @@
 //! Keeps the offset's state for each table: turns surveys and signals into backfills and gaps.
 //!
-//! Invariant: every difference between a table's stored state and the catalog becomes a backfill or a recorded gap.
+//! Invariant: every difference between a table's stored state and the catalog becomes a backfill or a recorded gap, or
+//! a warning if routine maintenance explains it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::backfill::Reader;
+use super::backfill::{Backfill, Reader};
 use super::offset::{Offset, SharedTables};
 use super::position::Lsn;
 use super::sightings::{Sighting, Sightings};
 use super::signal::{Action, Selector, Signal};
-use super::survey::{Readability, Survey};
-use super::tables::{Difference, Finding, Tables};
+use super::survey::{Deficiency, Readability, Survey};
+use super::tables::{Damage, Difference, Finding, Tables};
 
 /// A message names at most this many tables.
 pub(crate) const MAX_NAMED_TABLES: usize = 20;
 
-pub(crate) const SNAPSHOT_COMMAND: &str = "vltava connect snapshot";
+const SNAPSHOT_COMMAND: &str = "vltava connect snapshot";
+
+/// What the connector does about the rows of a table that differs. It withholds a read that might do harm.
+const BACKFILL: &str = "; an incremental snapshot reads it";
+const UNWANTED: &str = "; the snapshot settings leave out its rows";
+const WITHHELD: &str = "; its topic may lack the present rows, which vltava connect snapshot sends";
 
 pub(crate) struct Ledger {
     pub(crate) offset: Offset,
@@ -30,6 +36,8 @@ pub(crate) struct Ledger {
     known_end: Lsn,
     /// Those of the start, or of the last survey that was applied.
     labels: BTreeSet<u32>,
+    /// Whether [`Damage::Suspected`] counts as known.
+    is_strict: bool,
 }
 
 /// For the operator.
@@ -39,6 +47,8 @@ pub(crate) enum Notice {
     Warning(String),
     /// The offset records it too.
     Gap(String),
+    /// Backfills have repaired all gaps.
+    Repaired,
 }
 
 /// A survey that waits for the stream to reach its position.
@@ -55,17 +65,14 @@ pub(crate) struct PendingSurvey {
 }
 
 impl Ledger {
-    pub(crate) fn new(offset: Offset, known_end: Lsn, now_ms: i64) -> Self {
+    pub(crate) fn new(offset: Offset, known_end: Lsn, is_strict: bool, now_ms: i64) -> Self {
         let (reader, notices, restricted, labels) = Default::default();
-        Self { offset, reader, notices, revision: 0, now_ms, restricted, known_end, labels }
+        Self { offset, reader, notices, revision: 0, now_ms, restricted, known_end, labels, is_strict }
     }
 
-    pub(crate) fn report_gap(&mut self, description: String) {
-        self.report_gap_of(&description, BTreeSet::new());
-    }
-
-    fn report_gap_of(&mut self, description: &str, tables: BTreeSet<String>) {
-        self.notices.push(Notice::Gap(self.offset.record_gap(description, tables, self.now_ms)));
+    /// `is_repairable` says that backfills of the `tables` end it.
+    pub(crate) fn report_gap(&mut self, description: &str, tables: BTreeSet<String>, is_repairable: bool) {
+        self.notices.push(Notice::Gap(self.offset.record_gap(description, tables, is_repairable, self.now_ms)));
         self.revision += 1;
     }
 
@@ -109,36 +116,31 @@ impl Ledger {
                 && survey.captured.get(&id).is_some_and(|table| table.readability != Readability::Excluded)
         };
         let (mut tables, mut findings) = earlier.compare(&survey, &self.offset.newcomers, &truncated, is_read);
-        for (table, sighting) in sightings {
-            self.offset.sightings.remove(&(table, sighting));
-            self.revision += 1;
-            let difference = sighting.contradiction(table, &survey);
-            findings.extend(difference.map(|difference| Finding {
-                table,
-                name: survey.names[&table].clone(),
-                difference,
-            }));
-        }
+        findings.extend(sightings.iter().filter_map(|&(table, sighting)| {
+            let difference = sighting.contradiction(table, &survey)?;
+            Some(Finding { table, name: survey.names[&table].clone(), difference })
+        }));
         self.labels.clone_from(&survey.labels);
         truncated.into_iter().for_each(|id| tables.note_truncate(id));
         let is_settled = |id: &u32, _: &mut _| survey.names.contains_key(id) || newcomers.contains(id);
         for (id, newcomer) in self.offset.newcomers.extract_if(.., is_settled) {
-            findings.extend(newcomer.dropped(id).filter(|_| !survey.names.contains_key(&id)));
+            let name = newcomer.name.filter(|_| !survey.names.contains_key(&id));
+            findings.extend(name.map(|name| Finding { table: id, name, difference: Difference::Dropped }));
             self.revision += 1;
         }
         if let Some((earlier, now)) = earlier.publication.zip(survey.publication)
             && earlier.id == now.id
             && earlier.version != now.version
         {
-            self.report_gap(format!(
-                "the publication was altered, and changes that it left out for a time are lost; if there were any, run \
-                 {SNAPSHOT_COMMAND}"
-            ));
+            let cause = "the publication was altered, and changes that it left out for a time are lost";
+            self.report_gap(&format!("{cause}; if there were any, run {SNAPSHOT_COMMAND}"), BTreeSet::new(), false);
         }
         let streamed: BTreeSet<_> = tables.streamed().map(|(id, _)| id).collect();
         self.set_tables(tables);
-        self.cancel(|id| !streamed.contains(&id));
+        self.cancel(|backfill| !streamed.contains(&backfill.table));
         self.settle(findings, |id| streamed.contains(&id) && !is_read(id));
+        self.offset.sightings.retain(|sighting| !sightings.contains(sighting));
+        self.revision += sightings.len() as u64;
         for signal in self.offset.signals.drain(..signals).collect::<Vec<_>>() {
             self.carry_out(&signal);
         }
@@ -184,11 +186,22 @@ impl Ledger {
         state.map_or_else(|| format!("with the OID {id}"), |state| state.name.clone())
     }
 
-    /// Removes the first backfill, and returns the name of its table.
-    pub(crate) fn end_backfill(&mut self) -> String {
+    /// Removes the first backfill. With a `failure`, it has not read all its rows.
+    pub(crate) fn end_backfill(&mut self, failure: Option<String>) {
         let backfill = self.offset.backfills.queue.pop_front().expect("a backfill is running");
         (self.reader, self.revision) = (Reader::default(), self.revision + 1);
-        self.name(backfill.table)
+        let name = self.name(backfill.table);
+        if let Some(cause) = failure {
+            let gap =
+                format!("the incremental snapshot of {name} is incomplete: {cause}; {SNAPSHOT_COMMAND} starts another");
+            return self.report_gap(&gap, [name].into(), true);
+        }
+        self.notices.push(Notice::Progress(format!("the incremental snapshot of {name} is complete")));
+        let repaired = self
+            .offset
+            .gaps
+            .take_if(|gaps| backfill.is_whole() && gaps.unread_tables.remove(&name) && gaps.unread_tables.is_empty());
+        self.notices.extend(repaired.map(|_| Notice::Repaired));
     }
 
     fn set_tables(&mut self, tables: Tables) {
@@ -198,36 +211,43 @@ impl Ledger {
         }
     }
 
-    /// Each finding becomes a backfill, a gap, or both. `needs_rows` is false for a table that a backfill would not help.
+    /// Each finding becomes a backfill, a gap or a warning. `needs_rows` is false for a table that a backfill would not help.
     fn settle(&mut self, findings: Vec<Finding>, needs_rows: impl Fn(u32) -> bool) {
         let mut groups = BTreeMap::<_, BTreeSet<String>>::new();
         for Finding { table, name, difference } in findings {
-            let readability = self.restricted.get(&table).copied().unwrap_or(Readability::Repeatable);
-            let remedy = match (readability, difference) {
-                _ if !difference.needs_backfill() || !needs_rows(table) => Remedy::None,
-                (Readability::Repeatable, _) | (Readability::Once, Difference::Added) => Remedy::Backfill,
-                (Readability::Excluded, Difference::Added) => Remedy::Unwanted,
-                _ => Remedy::Withheld,
+            let partition = if let Difference::PartitionAttached(id) = difference { Some(id) } else { None };
+            let is_new = difference == Difference::Added || partition.is_some();
+            let is_streamed =
+                |(_, it): &(u32, Sighting)| matches!(it, Sighting::Partition { id, .. } if partition == Some(*id));
+            let remedy = match self.restricted.get(&table) {
+                _ if !difference.needs_backfill() || !needs_rows(table) => "",
+                _ if difference == Difference::PossiblyUnlogged && !self.is_strict => "",
+                None => BACKFILL,
+                Some(Readability::Once) if is_new && !self.offset.sightings.iter().any(is_streamed) => BACKFILL,
+                Some(Readability::Excluded) if is_new => UNWANTED,
+                Some(_) => WITHHELD,
             };
-            if remedy == Remedy::Backfill {
-                self.request(table, None);
+            if remedy == BACKFILL {
+                self.request(Backfill { table, partition, ..Backfill::default() });
             }
-            groups.entry((difference, remedy)).or_default().insert(name);
+            // A running backfill may have passed the rows that differ.
+            let is_repairable = (remedy == WITHHELD || difference == Difference::Deficient(Deficiency::Unpublished))
+                && self.offset.backfills.queue.iter().all(|backfill| backfill.table != table);
+            groups.entry((difference, remedy, is_repairable)).or_default().insert(name);
         }
-        for ((difference, remedy), names) in groups {
-            let mut text = format!("{} {}", subject(&Vec::from_iter(names.iter().cloned())), difference.description());
-            text.extend(difference.damage().map(|damage| format!(": {damage}")));
-            text += &match remedy {
-                Remedy::None => String::new(),
-                Remedy::Backfill => "; an incremental snapshot reads it".to_owned(),
-                Remedy::Unwanted => "; the snapshot settings leave out its rows".to_owned(),
-                Remedy::Withheld => format!("; its topic may lack the present rows, which {SNAPSHOT_COMMAND} sends"),
+        for ((difference, remedy, is_repairable), names) in groups {
+            let (description, damage) = difference.describe();
+            let (damage, is_damaged) = match damage {
+                Damage::None if remedy.is_empty() => continue,
+                Damage::None => (String::new(), false),
+                Damage::Suspected(damage) => (format!(": {damage}"), self.is_strict),
+                Damage::Known(damage) => (format!(": {damage}"), true),
             };
-            match remedy {
-                _ if difference.damage().is_some() => self.report_gap_of(&text, names),
-                Remedy::Withheld => self.report_gap_of(&text, names),
-                Remedy::None => {}
-                Remedy::Backfill | Remedy::Unwanted => self.notices.push(Notice::Warning(text)),
+            let text = format!("{} {description}{damage}{remedy}", subject(&names));
+            if is_damaged || remedy == WITHHELD {
+                self.report_gap(&text, names, is_repairable && !(is_damaged && remedy == WITHHELD));
+            } else {
+                self.notices.push(Notice::Warning(text));
             }
         }
     }
@@ -238,12 +258,12 @@ impl Ledger {
         match signal.action {
             Action::Execute => {
                 for (id, name) in self.select(texts) {
-                    self.request(id, signal.filter(&name));
+                    self.request(Backfill { table: id, filter: signal.filter(&name), ..Backfill::default() });
                 }
             }
             Action::Stop => {
                 let selected = self.select(texts);
-                self.cancel(|id| texts.is_empty() || selected.contains_key(&id));
+                self.cancel(|backfill| texts.is_empty() || selected.contains_key(&backfill.table));
             }
             Action::Pause | Action::Resume => {
                 let backfills = &mut self.offset.backfills;
@@ -269,40 +289,31 @@ impl Ledger {
         selected
     }
 
-    fn request(&mut self, table: u32, filter: Option<String>) {
-        if self.offset.backfills.request(table, filter) {
-            self.reader = Reader::default();
-        }
-        self.revision += 1;
+    /// Replaces the backfills that the new one includes.
+    fn request(&mut self, new: Backfill) {
+        let is_paused = self.offset.backfills.is_paused;
+        let has_same_rows = |other: &Backfill| (&other.filter, other.partition) == (&new.filter, new.partition);
+        self.cancel(|other| other.table == new.table && (new.is_whole() || has_same_rows(other)));
+        self.offset.backfills.queue.push_back(new);
+        (self.offset.backfills.is_paused, self.revision) = (is_paused, self.revision + 1);
     }
 
-    fn cancel(&mut self, is_cancelled: impl Fn(u32) -> bool) {
-        let count = self.offset.backfills.queue.len();
-        if self.offset.backfills.cancel(|backfill| is_cancelled(backfill.table)) {
+    fn cancel(&mut self, is_cancelled: impl Fn(&Backfill) -> bool) {
+        let backfills = &mut self.offset.backfills;
+        if backfills.queue.front().is_some_and(&is_cancelled) {
             self.reader = Reader::default();
         }
-        self.revision += u64::from(self.offset.backfills.queue.len() != count);
+        self.revision += u64::from(backfills.queue.iter().any(&is_cancelled));
+        backfills.queue.retain(|backfill| !is_cancelled(backfill));
+        backfills.is_paused &= !backfills.queue.is_empty();
     }
 }
 
-/// What the connector does about the rows of a table that differs.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Remedy {
-    None,
-    Backfill,
-    /// The settings ask only for its changes.
-    Unwanted,
-    /// A read might do harm, so the operator decides.
-    Withheld,
-}
-
-fn subject(names: &[String]) -> String {
-    match names {
-        [name] => format!("table {name}"),
-        _ if names.len() <= MAX_NAMED_TABLES => format!("each of the tables {}", names.join(", ")),
-        _ => {
-            let (named, others) = names.split_at(MAX_NAMED_TABLES);
-            format!("each of the tables {} and {} more", named.join(", "), others.len())
-        }
+fn subject(names: &BTreeSet<String>) -> String {
+    let named = Vec::from_iter(names.iter().take(MAX_NAMED_TABLES).map(String::as_str)).join(", ");
+    match names.len() {
+        1 => format!("table {named}"),
+        ..=MAX_NAMED_TABLES => format!("each of the tables {named}"),
+        count => format!("each of the tables {named} and {} more", count - MAX_NAMED_TABLES),
     }
 }

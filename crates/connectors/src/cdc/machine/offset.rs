@@ -56,7 +56,7 @@ pub(crate) struct Offset {
 #[derive(Clone, Debug)]
 pub(crate) struct SharedTables(Arc<(Tables, OnceLock<String>)>);
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Gaps {
     pub(crate) count: u64,
     pub(crate) last_time_ms: i64,
@@ -66,6 +66,9 @@ pub(crate) struct Gaps {
     tables: BTreeSet<String>,
     #[serde(default)]
     earlier_tables: BTreeSet<String>,
+    /// Backfills of these tables repair all the gaps. Empty if they cannot.
+    #[serde(default)]
+    pub(crate) unread_tables: BTreeSet<String>,
 }
 
 impl Offset {
@@ -82,31 +85,34 @@ impl Offset {
     }
 
     /// Without `tables`, it concerns the tables that `description` names, or else all. Returns the text for the status.
-    pub(crate) fn record_gap(&mut self, description: &str, mut tables: BTreeSet<String>, time_ms: i64) -> String {
+    pub(crate) fn record_gap(
+        &mut self,
+        description: &str,
+        mut tables: BTreeSet<String>,
+        is_repairable: bool,
+        time_ms: i64,
+    ) -> String {
         if tables.is_empty() {
             let known = self.tables().into_iter().flat_map(|tables| tables.by_id.values());
             let words = BTreeSet::from_iter(description.split(' ').map(|word| word.trim_end_matches([',', ':', ';'])));
             tables.extend(known.map(|state| &state.name).filter(|name| words.contains(name.as_str())).cloned());
         }
-        let (count, earlier_tables) =
-            self.gaps.take().map(|gaps| (gaps.count, &gaps.tables | &gaps.earlier_tables)).unwrap_or_default();
-        let all = || BTreeSet::from([ALL_TABLES.to_owned()]);
-        let tables = if (1..=MAX_TABLES_WITH_GAPS).contains(&tables.len()) { tables } else { all() };
-        let earlier_tables = if earlier_tables.len() <= MAX_TABLES_WITH_GAPS { earlier_tables } else { all() };
-        let last = description[..description.floor_char_boundary(MAX_GAP_BYTES)].to_owned();
-        self.gaps
-            .insert(Gaps { count: count.saturating_add(1), last_time_ms: time_ms, last, tables, earlier_tables })
-            .with_earlier(description)
+        let limit =
+            |tables: BTreeSet<_>| if tables.len() > MAX_TABLES_WITH_GAPS { [ALL_TABLES.into()].into() } else { tables };
+        let gaps = self.gaps.get_or_insert_default();
+        let are_repairable = is_repairable && (gaps.count == 0 || !gaps.unread_tables.is_empty());
+        gaps.unread_tables = if are_repairable { limit(&gaps.unread_tables | &tables) } else { BTreeSet::new() };
+        gaps.earlier_tables = limit(&gaps.tables | &gaps.earlier_tables);
+        gaps.tables = if tables.is_empty() { [ALL_TABLES.into()].into() } else { limit(tables) };
+        (gaps.count, gaps.last_time_ms) = (gaps.count.saturating_add(1), time_ms);
+        gaps.last = description[..description.floor_char_boundary(MAX_GAP_BYTES)].to_owned();
+        gaps.with_earlier(description)
     }
 }
 
 impl Gaps {
-    pub(crate) fn summary(&self) -> String {
-        self.with_earlier(&self.last)
-    }
-
     /// The status shows only the last gap, which must not hide the tables of the others.
-    fn with_earlier(&self, last: &str) -> String {
+    pub(crate) fn with_earlier(&self, last: &str) -> String {
         match Vec::from_iter(self.earlier_tables.iter().map(String::as_str)).join(", ") {
             earlier if earlier.is_empty() => last.to_owned(),
             earlier => format!("{last} (earlier gaps concern {earlier})"),

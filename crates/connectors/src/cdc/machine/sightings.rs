@@ -26,7 +26,7 @@ impl Sighting {
     pub(crate) fn is_known(self, state: Option<&TableState>, labels: &BTreeSet<u32>) -> bool {
         state.is_some_and(|state| match self {
             Self::Key(checksum) => state.key_checksum == checksum,
-            Self::Partition { id, .. } => state.has_part(id),
+            Self::Partition { id, .. } => state.parts.iter().any(|(part, ..)| *part == id),
             Self::Label(checksum) => labels.contains(&checksum),
         })
     }
@@ -43,7 +43,8 @@ impl Sighting {
                 };
                 // The transaction that has created a partition truncates it without giving it a new file. One that has
                 // attached it may have detached it first.
-                (part.link.wrapping_sub(transaction).cast_signed() >= 0).then_some(Difference::PartitionTruncated)
+                let is_linked_since = part.link.wrapping_sub(transaction).cast_signed() >= 0;
+                is_linked_since.then_some(Difference::PartitionPossiblyTruncated)
             }
         }
     }

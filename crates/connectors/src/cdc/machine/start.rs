@@ -24,6 +24,8 @@ pub(crate) struct Policy {
     pub(crate) reports_transactions: bool,
     /// Whether a transform may send several tables to one topic.
     pub(crate) merges_topics: bool,
+    /// Whether a loss that looks like routine maintenance is a gap, and not only a warning.
+    pub(crate) reports_suspected_gaps: bool,
 }
 
 pub(crate) struct Server {
@@ -80,6 +82,7 @@ pub(crate) enum Decision {
     Record(Offset),
 }
 
+#[derive(Default)]
 pub(crate) struct Plan {
     /// Its cursor says where this run's snapshot starts, if it has one.
     pub(crate) offset: Offset,
@@ -202,17 +205,8 @@ impl Plan {
         Self { continues, ..Self::new(offset) }
     }
 
-    const fn new(offset: Offset) -> Self {
-        Self {
-            offset,
-            continues: false,
-            moves_slot: true,
-            is_taking_over: false,
-            unverified: None,
-            seen_end: Lsn(0),
-            sent_end: Lsn(0),
-            gap: None,
-        }
+    fn new(offset: Offset) -> Self {
+        Self { offset, moves_slot: true, ..Self::default() }
     }
 
     fn anew(offset: Offset, policy: Policy, is_exact: bool) -> Self {

@@ -169,13 +169,8 @@ pub(crate) fn encode(offset: &Offset) -> Value {
 
 /// Reads the signal that `vltava connect snapshot` has stored in a source partition of its own.
 pub(crate) fn decode_request(value: &Value) -> Result<Option<Signal>, OffsetError> {
-    #[derive(Deserialize)]
-    struct Request {
-        r#type: String,
-        data: String,
-    }
-    let request = Request::deserialize(value)?;
-    Signal::parse(&request.r#type, &request.data).map_err(|error| malformed("the signal", error))
+    let (kind, data) = (String::deserialize(&value["type"])?, String::deserialize(&value["data"])?);
+    Signal::parse(&kind, &data).map_err(|error| malformed("the signal", error))
 }
 
 /// The size of the largest field.

@@ -31,7 +31,7 @@ pub(crate) struct PublicationVersion {
     pub(crate) version: u32,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct ObservedTable {
     /// The captured ones.
     pub(crate) columns: Vec<ObservedColumn>,
@@ -43,13 +43,11 @@ pub(crate) struct ObservedTable {
     pub(crate) key: Vec<i16>,
     /// As [`key_checksum`] gives it. 0 if the stream may show another key.
     pub(crate) key_checksum: u32,
-    /// Whether a column of the key was altered after the transaction that created the table.
-    pub(crate) has_altered_key: bool,
     /// Changes with the settings that can give a key another form.
     pub(crate) key_form: u32,
     /// As [`shape`] gives it for the stream's description of the table.
     pub(crate) shape: u32,
-    /// Changes with every `ALTER` of a captured column, and with a rewrite that may have changed rows.
+    /// Changes with every rewrite that may have changed rows: it is the TOAST table, or else covers each `ALTER` of a column.
     pub(crate) version: u32,
     /// Changes with every `ALTER` of a column of the key, and is 0 before the first.
     pub(crate) key_version: u32,
@@ -70,7 +68,7 @@ pub(crate) struct ObservedTable {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Deficiency {
     Unpublished,
-    /// Its changes go to the topic of its root, or to those of its partitions.
+    /// Its changes go to the topic of its root, or to those of its partitions. Nothing is lost.
     PublishedAsRelative,
     OmittedOperations,
     UnloggedPartition,
@@ -78,7 +76,7 @@ pub(crate) enum Deficiency {
     OtherIdentity,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct ObservedColumn {
     pub(crate) number: i16,
     pub(crate) name: String,
@@ -90,7 +88,7 @@ pub(crate) struct ObservedColumn {
     pub(crate) labels: Vec<(u32, String)>,
 }
 
-#[derive(Clone, Copy, Debug, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, Deserialize)]
 pub(crate) struct ObservedPart {
     pub(crate) id: u32,
     /// Equals `id` until the part is rewritten or truncated.
@@ -108,8 +106,9 @@ pub(crate) struct ObservedPart {
 }
 
 /// Whether the connector may read a table without being asked to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Readability {
+    #[default]
     Repeatable,
     /// A second record of a row would not replace the first: the table has no key, or is an outbox.
     Once,

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::survey::{
-    Deficiency, ObservedColumn, ObservedPart, ObservedTable, PublicationVersion, Readability, Survey, column_checksum,
+    Deficiency, ObservedColumn, ObservedPart, ObservedTable, PublicationVersion, Survey, column_checksum,
 };
 
 /// Stands for a part's file after a `TRUNCATE` that the stream has reported.
@@ -18,7 +18,7 @@ const TRUNCATED: u32 = 0;
 /// Stands for the key of a topic whose records have several.
 const UNKNOWN_COLUMN: i16 = -1;
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Tables {
     pub(crate) publication: Option<PublicationVersion>,
     selection: u32,
@@ -51,7 +51,7 @@ pub(crate) struct TableState {
     /// `None` while its topic has records, but gets no changes.
     membership: Option<u32>,
     /// The id, the file and the link of the table and of each partition.
-    parts: Vec<(u32, u32, u32)>,
+    pub(crate) parts: Vec<(u32, u32, u32)>,
     /// Whether the stream has described it under another name.
     was_renamed: bool,
     /// The checksums of columns that the stream has described and no survey has shown, each with whether a survey has
@@ -63,7 +63,7 @@ pub(crate) struct TableState {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Newcomer {
     /// The first name under which its changes were captured.
-    name: Option<String>,
+    pub(crate) name: Option<String>,
     /// `None` unless all its changes were captured with this shape.
     shape: Option<u32>,
 }
@@ -74,20 +74,31 @@ pub(crate) type Newcomers = BTreeMap<u32, Newcomer>;
 pub(crate) enum Difference {
     Added,
     Rewritten,
-    /// Rewritten, and nothing shows that `SET UNLOGGED` and `SET LOGGED` were not among the rewrites.
+    /// It has a new file, and nothing shows that `SET UNLOGGED` and `SET LOGGED` were not among the causes.
     PossiblyUnlogged,
     ColumnsChanged,
-    PartitionAttached,
+    PartitionAttached(u32),
     /// A router has merged its topic with that of a truncated table.
     TruncatedWithOther,
     Renamed,
     KeyChanged,
+    /// Its key has the same form, but a `USING` clause may have given it other values.
+    KeyRewritten,
     Republished,
     Unpublished,
     Dropped,
     PartitionRemoved,
     PartitionTruncated,
+    PartitionPossiblyTruncated,
     Deficient(Deficiency),
+}
+
+/// What no read can repair, since it does not tell which rows are gone.
+pub(crate) enum Damage {
+    None,
+    /// Routine maintenance leaves the same traces, and does none.
+    Suspected(&'static str),
+    Known(&'static str),
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -103,15 +114,8 @@ impl Tables {
     pub(crate) fn adopt(survey: &Survey) -> Self {
         let state = |(id, table): (&u32, &ObservedTable)| (*id, TableState::new(*id, table, survey));
         let Survey { publication, selection, newest, newest_file, .. } = *survey;
-        Self {
-            publication,
-            selection,
-            newest,
-            newest_file,
-            by_id: survey.captured.iter().map(state).collect(),
-            retired: BTreeSet::new(),
-            deficiencies: BTreeSet::new(),
-        }
+        let by_id = survey.captured.iter().map(state).collect();
+        Self { publication, selection, newest, newest_file, by_id, ..Self::default() }
     }
 
     /// The state after `survey`, and the differences. `is_read` says whether a snapshot is about to read a table.
@@ -175,13 +179,16 @@ impl Tables {
                 find(id, &survey.names[&id], Difference::Republished);
             } else if table.memberships.is_empty() && !is_read(id) {
                 next.by_id.remove(&id);
-            } else if has_records
-                && table
-                    .parts
-                    .iter()
-                    .any(|part| self.is_rewritten_since(part) && !(part.id == id && part.was_truncated))
-            {
-                self.rewrites_of_newcomer(id, table).for_each(|difference| find(id, &survey.names[&id], difference));
+            } else if has_records && table.parts.iter().any(|part| self.is_rewritten_since(id, part)) {
+                let has_new_file =
+                    |is_own| table.parts.iter().any(|it| self.is_rewritten_since(id, it) && (it.id == id) == is_own);
+                let differences = found([
+                    (true, Difference::Rewritten),
+                    (table.may_be_unlogged && has_new_file(true), Difference::PossiblyUnlogged),
+                    (has_new_file(false), Difference::PartitionPossiblyTruncated),
+                    (table.key_version != 0, Difference::KeyRewritten),
+                ]);
+                differences.for_each(|difference| find(id, &survey.names[&id], difference));
             } else if !self.is_fully_streamed(id, table, newcomers.get(&id)) {
                 find(id, &survey.names[&id], Difference::Added);
             } else if has_records && table.last_dropped_column > 0 {
@@ -197,11 +204,7 @@ impl Tables {
             let is_news = match deficiency {
                 // It is found above if the table has left the publication.
                 Deficiency::Unpublished => self.by_id.get(&id).is_none_or(|state| state.membership.is_none()),
-                // An earlier release may have read it.
-                Deficiency::PublishedAsRelative => {
-                    let was_adopted = self.by_id.get(&id).is_some_and(|state| state.membership.is_none());
-                    is_read(id) || (was_adopted && survey.captured[&id].readability != Readability::Excluded)
-                }
+                Deficiency::PublishedAsRelative => false,
                 _ => true,
             };
             next.deficiencies.insert((id, deficiency));
@@ -277,22 +280,9 @@ impl Tables {
         self.by_id.iter().filter(|(_, state)| state.membership.is_some()).map(|(id, state)| (*id, state))
     }
 
-    const fn is_rewritten_since(&self, part: &ObservedPart) -> bool {
-        part.file != part.id && part.file > self.newest_file
-    }
-
-    /// What the rewrite of a table that no survey has shown before may have done to its streamed rows.
-    fn rewrites_of_newcomer(&self, id: u32, table: &ObservedTable) -> impl Iterator<Item = Difference> {
-        let has_new_file =
-            |is_own| table.parts.iter().any(|part| self.is_rewritten_since(part) && (part.id == id) == is_own);
-        let may_be_unlogged = table.may_be_unlogged && has_new_file(true);
-        [
-            Some(if may_be_unlogged { Difference::PossiblyUnlogged } else { Difference::Rewritten }),
-            has_new_file(false).then_some(Difference::PartitionTruncated),
-            table.has_altered_key.then_some(Difference::KeyChanged),
-        ]
-        .into_iter()
-        .flatten()
+    /// For a part of a table that no survey has shown before. The stream reports a `TRUNCATE` of the table itself.
+    const fn is_rewritten_since(&self, id: u32, part: &ObservedPart) -> bool {
+        part.file != part.id && part.file > self.newest_file && !(part.id == id && part.was_truncated)
     }
 
     /// Whether the stream has delivered every row that a new table has had, with its present name and columns.
@@ -330,7 +320,12 @@ impl Tables {
                     || survey.selection != self.selection
             }
         };
-        let has_changed_key_column = table.columns.iter().any(|it| table.key.contains(&it.number) && is_changed(it));
+        let of_key = || table.columns.iter().filter(|column| table.key.contains(&column.number));
+        let has_new_type = |column: &ObservedColumn| {
+            column.labels.is_empty() && state.columns.iter().all(|(_, known)| *known != column.checksum(self.newest))
+        };
+        let has_wider_key =
+            table.key_checksum == state.key_checksum && state.key != [UNKNOWN_COLUMN] && of_key().any(has_new_type);
         let link = |part: &ObservedPart| if part.id == id { 0 } else { part.link };
         let stored: BTreeMap<_, _> = state.parts.iter().map(|(id, file, link)| ((*id, *link), *file)).collect();
         let (kept, added): (Vec<&ObservedPart>, Vec<&ObservedPart>) =
@@ -342,36 +337,34 @@ impl Tables {
             file => file != part.file,
         };
         let is_unexplained = |part: &ObservedPart| has_new_file(part) && !(is_unsettled && file(part) == TRUNCATED);
-        let own = table.parts.iter().find(|part| part.id == id && part.has_rows);
-        let may_be_unlogged = own.is_some() && table.may_be_unlogged;
-        let (is_altered, is_moved) = (table.version != state.version, table.parts.iter().any(has_new_file));
+        let own = table.parts.iter().find(|part| part.id == id && part.has_rows && table.may_be_unlogged);
+        // Any rewrite erases the catalog's note that a new column has filled the old rows.
+        let is_altered = table.version != state.version || table.last_column != state.last_column;
+        let is_rewritten = is_altered && table.parts.iter().any(has_new_file);
         // Without a reliable version, `SET UNLOGGED` looks like `VACUUM FULL`.
-        let is_rewritten = (is_moved && is_altered)
-            || (may_be_unlogged && !table.has_reliable_version && own.is_some_and(is_unexplained));
-        let has_rewritten_key = is_moved && table.key_version != state.key_version;
+        let may_be_unlogged =
+            own.is_some_and(|own| is_rewritten || (!table.has_reliable_version && is_unexplained(own)));
         // The stream does not report the `TRUNCATE` of a partition that is published as its root. One that follows a
         // `TRUNCATE` of the root leaves no trace at all.
-        let mut partitions = kept.iter().chain(added.iter().filter(|part| !part.was_attached));
-        let has_emptied_partition = partitions.any(|part| part.id != id && part.has_rows && is_unexplained(part));
-        [
+        let partitions = kept.iter().chain(added.iter().filter(|part| !part.was_attached));
+        let moved = partitions.filter(|part| part.id != id && part.has_rows && is_unexplained(part)).map(|part| {
+            let is_known = part.was_truncated && file(part) != TRUNCATED;
+            if is_known { Difference::PartitionTruncated } else { Difference::PartitionPossiblyTruncated }
+        });
+        let attached = added.iter().filter(|part| part.was_attached).map(|part| Difference::PartitionAttached(part.id));
+        let others = found([
             (table.columns.iter().any(is_changed), Difference::ColumnsChanged),
-            (table.key != state.key || has_changed_key_column || has_rewritten_key, Difference::KeyChanged),
-            (added.iter().any(|part| part.was_attached), Difference::PartitionAttached),
+            (!has_wider_key && (table.key != state.key || of_key().any(is_changed)), Difference::KeyChanged),
+            (has_wider_key || (is_rewritten && table.key_version != state.key_version), Difference::KeyRewritten),
             (kept.len() < stored.len(), Difference::PartitionRemoved),
-            (is_rewritten, if may_be_unlogged { Difference::PossiblyUnlogged } else { Difference::Rewritten }),
-            (has_emptied_partition, Difference::PartitionTruncated),
-        ]
-        .into_iter()
-        .filter_map(|(is_found, difference)| is_found.then_some(difference))
-        .collect()
+            (is_rewritten, Difference::Rewritten),
+            (may_be_unlogged, Difference::PossiblyUnlogged),
+        ]);
+        attached.chain(moved).chain(others).collect()
     }
 }
 
 impl TableState {
-    pub(crate) fn has_part(&self, id: u32) -> bool {
-        self.parts.iter().any(|(part, ..)| *part == id)
-    }
-
     fn new(id: u32, table: &ObservedTable, survey: &Survey) -> Self {
         let part = |part: &ObservedPart| (part.id, part.file, if part.id == id { 0 } else { part.link });
         Self {
@@ -386,70 +379,58 @@ impl TableState {
             version: table.version,
             membership: table.memberships.first().copied(),
             parts: table.parts.iter().map(part).collect(),
-            was_renamed: false,
-            unseen_columns: BTreeMap::new(),
+            ..Self::default()
         }
-    }
-}
-
-impl Newcomer {
-    /// For a table that was gone before a survey could show it.
-    pub(crate) fn dropped(self, table: u32) -> Option<Finding> {
-        Some(Finding { table, name: self.name?, difference: Difference::Dropped })
     }
 }
 
 impl Difference {
     /// Whether the topic lacks rows or values that a read of the table supplies.
     pub(crate) const fn needs_backfill(self) -> bool {
-        !matches!(
-            self,
-            Self::Unpublished | Self::Dropped | Self::PartitionRemoved | Self::PartitionTruncated | Self::Deficient(_)
-        )
+        let is_removal = matches!(self, Self::Dropped | Self::PartitionRemoved | Self::PartitionTruncated);
+        !is_removal && !matches!(self, Self::PartitionPossiblyTruncated | Self::Unpublished | Self::Deficient(_))
     }
 
-    /// What no read can repair, since it does not tell which rows are gone.
-    pub(crate) const fn damage(self) -> Option<&'static str> {
+    /// The text follows the table's name.
+    pub(crate) const fn describe(self) -> (&'static str, Damage) {
+        use Damage::{Known, Suspected};
+        const REMOVED: Damage = Known("targets keep the removed rows");
+        const LOST: Damage = Known("its changes are lost; give each connector its own publication.name");
+        const MISSED: Damage = Known("targets keep the rows that were deleted meanwhile");
+        const UNLOGGED: Damage = Suspected("if it was unlogged for a time, targets missed the changes of that time");
+        const EMPTIED: Damage = Suspected("if that was truncated or unlogged by itself, targets missed the changes");
+        const SHIFTED: Damage = Suspected("if the key's values changed, targets keep its rows under their old keys");
+        const LACKING: Damage = Known("its topic does not get all changes; see docs/develop/change-capture.md#gaps");
         match self {
-            Self::Added
-            | Self::Rewritten
-            | Self::ColumnsChanged
-            | Self::PartitionAttached
-            | Self::TruncatedWithOther => None,
-            Self::PossiblyUnlogged => {
-                Some("if it was unlogged, targets keep the rows that were deleted during that time")
+            Self::Added => ("is newly captured", Damage::None),
+            Self::Rewritten => ("was rewritten", Damage::None),
+            Self::PossiblyUnlogged => ("has a new file, as after VACUUM FULL", UNLOGGED),
+            Self::ColumnsChanged => ("has new or changed columns", Damage::None),
+            Self::PartitionAttached(_) => ("has an attached partition", Damage::None),
+            Self::TruncatedWithOther => ("may share its target with a truncated table", Damage::None),
+            Self::Renamed => {
+                ("was renamed", Known("the topic of that name keeps its rows, and gets none of its changes"))
             }
-            Self::Renamed => Some("the topic of that name keeps its rows, and gets none of its changes"),
-            Self::KeyChanged => Some("targets may keep its rows under their old keys"),
-            Self::Republished => Some("targets keep the rows that were deleted meanwhile"),
-            Self::Unpublished => Some("its changes are lost; give each connector its own publication.name"),
-            Self::Dropped | Self::PartitionRemoved => Some("targets keep the removed rows"),
-            Self::PartitionTruncated => Some("targets may keep rows that were removed from it"),
-            Self::Deficient(_) => Some("its topic does not get all changes; see docs/develop/change-capture.md#gaps"),
+            Self::KeyChanged => ("has another key", Known("targets may keep its rows under their old keys")),
+            Self::KeyRewritten => ("has an altered key column", SHIFTED),
+            Self::Republished => ("was not captured or published all the time", MISSED),
+            Self::Unpublished => ("has left the publication", LOST),
+            Self::Dropped => ("was dropped", REMOVED),
+            Self::PartitionRemoved => ("has lost a partition", REMOVED),
+            Self::PartitionTruncated => ("has a partition that was truncated by itself", REMOVED),
+            Self::PartitionPossiblyTruncated => ("has a new or rewritten partition", EMPTIED),
+            Self::Deficient(Deficiency::OmittedOperations) => {
+                ("is in a publication that leaves out operations", LACKING)
+            }
+            Self::Deficient(Deficiency::UnloggedPartition) => ("has an unlogged partition", LACKING),
+            Self::Deficient(Deficiency::OtherIdentity) => {
+                ("has a replica identity that lacks a column of its key", LACKING)
+            }
+            Self::Deficient(_) => ("is captured, but not published under its name", LACKING),
         }
     }
+}
 
-    /// Follows the table's name.
-    pub(crate) const fn description(self) -> &'static str {
-        match self {
-            Self::Added => "is newly captured",
-            Self::Rewritten => "was rewritten",
-            Self::PossiblyUnlogged => "was rewritten, and may have been unlogged for a time",
-            Self::ColumnsChanged => "has new or changed columns",
-            Self::PartitionAttached => "has an attached partition",
-            Self::TruncatedWithOther => "may share its target with a truncated table",
-            Self::Renamed => "was renamed",
-            Self::KeyChanged => "has another key",
-            Self::Republished => "was not captured or published all the time",
-            Self::Unpublished => "has left the publication",
-            Self::Dropped => "was dropped",
-            Self::PartitionRemoved => "has lost a partition",
-            Self::PartitionTruncated => "has a partition that may have been truncated or rewritten by itself",
-            Self::Deficient(Deficiency::Unpublished) => "is captured, but not published under its name",
-            Self::Deficient(Deficiency::PublishedAsRelative) => "is published only as its root or its partitions",
-            Self::Deficient(Deficiency::OmittedOperations) => "is in a publication that leaves out operations",
-            Self::Deficient(Deficiency::UnloggedPartition) => "has an unlogged partition",
-            Self::Deficient(Deficiency::OtherIdentity) => "has a replica identity that lacks a column of its key",
-        }
-    }
+fn found<const N: usize>(candidates: [(bool, Difference); N]) -> impl Iterator<Item = Difference> {
+    candidates.into_iter().filter_map(|(is_found, difference)| is_found.then_some(difference))
 }

@@ -6,7 +6,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use anyhow::{anyhow, ensure};
 use vltava_connect_api::SourceBatch;
 
-use super::descriptions::Described;
+use super::descriptions::{Described, note_labels};
 use super::order::{INTEGER_OIDS, UUID_OID};
 use super::pgoutput::Change;
 use super::read::Keyed;
@@ -66,12 +66,7 @@ impl Changes {
             if !table.admits(row) {
                 let mut definition = table.definition.clone();
                 definition.admit(&mut session.sql, row).await?;
-                super::descriptions::note_labels(
-                    change.table,
-                    &definition,
-                    Some(&table.definition),
-                    &mut session.machine,
-                );
+                note_labels(change.table, &definition, Some(&table.definition), &mut session.machine);
                 *table = Table::new(definition, &session.options, batch)?;
             }
         }

@@ -76,13 +76,6 @@ impl Connection {
         self.run(sql, DATA_ROW, |_| {}).await
     }
 
-    /// Each row is a `DataRow`.
-    pub(crate) async fn rows(&mut self, sql: &str) -> anyhow::Result<Vec<Bytes>> {
-        let mut rows = Vec::new();
-        self.run(sql, DATA_ROW, |row| rows.push(row)).await?;
-        Ok(rows)
-    }
-
     /// The first row, if there is one.
     pub(crate) async fn row(&mut self, sql: &str) -> anyhow::Result<Option<Vec<Option<String>>>> {
         let mut first = None;
@@ -99,7 +92,8 @@ impl Connection {
 
     /// The rows of a query whose columns are named as the fields of `T`.
     pub(crate) async fn query<T: DeserializeOwned>(&mut self, sql: &str) -> anyhow::Result<Vec<T>> {
-        let rows = self.rows(&format!("SELECT row_to_json(result) FROM ({sql}) result")).await?;
+        let mut rows = Vec::new();
+        self.run(&format!("SELECT row_to_json(result) FROM ({sql}) result"), DATA_ROW, |row| rows.push(row)).await?;
         let parse = |row: &Bytes| {
             let json = data_row(row)?.first().and_then(Cell::bytes).context("a catalog query returned null")?;
             Ok(vltava_json::from_str(&String::from_utf8_lossy(json))?)

@@ -80,8 +80,10 @@ impl Descriptions {
         self.last = Some(relation.oid);
         if let Some(table) = &self.get(relation.oid)?.table {
             let of_key = relation.columns.iter().filter(|column| table.key_names().any(|name| *name == column.name));
-            let key = Some(key_checksum(of_key.map(|column| (&*column.name, type_id(column))))).filter(|key| *key != 0);
-            key.into_iter().for_each(|key| session.machine.on_sighting(relation.oid, Sighting::Key(key)));
+            let key = key_checksum(of_key.map(|it| (&*it.name, survey::key_type_id(it.type_oid, it.modifier))));
+            if key != 0 {
+                session.machine.on_sighting(relation.oid, Sighting::Key(key));
+            }
             note_labels(relation.oid, &table.definition, None, &mut session.machine);
         }
         Ok(())

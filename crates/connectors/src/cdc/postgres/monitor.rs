@@ -61,28 +61,20 @@ pub(crate) fn retained_wal(endpoint: Endpoint, slot: &str) -> BoxStream<'static,
         let target = Arc::clone(&target);
         async move {
             sleep(delay).await;
-            Some(match measure(&target.0, connection, &target.1).await {
-                Ok((bytes, connection)) => (Some(bytes), (Some(connection), INTERVAL)),
-                Err(error) => {
-                    tracing::debug!("cannot measure the retained WAL: {error:#}");
-                    (None, (None, RECONNECT_INTERVAL))
-                }
-            })
+            let measurement = async {
+                let mut connection = match connection {
+                    Some(connection) => connection,
+                    None => target.0.connect(Protocol::Sql).await?,
+                };
+                anyhow::Ok((Some(number(&mut connection, &target.1).await?), (Some(connection), INTERVAL)))
+            };
+            Some(measurement.await.unwrap_or_else(|error| {
+                tracing::debug!("cannot measure the retained WAL: {error:#}");
+                (None, (None, RECONNECT_INTERVAL))
+            }))
         }
     });
     measurements.boxed()
-}
-
-async fn measure(
-    endpoint: &Endpoint,
-    connection: Option<Connection>,
-    query: &str,
-) -> anyhow::Result<(u64, Connection)> {
-    let mut connection = match connection {
-        Some(connection) => connection,
-        None => endpoint.connect(Protocol::Sql).await?,
-    };
-    Ok((number(&mut connection, query).await?, connection))
 }
 
 async fn number(connection: &mut Connection, query: &str) -> anyhow::Result<u64> {

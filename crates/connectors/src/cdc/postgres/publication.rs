@@ -1,6 +1,6 @@
 //! Creates and checks the publication. It must exist before the slot, which reads the catalog as of each change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, bail, ensure};
 use postgres_protocol::escape::{escape_identifier, escape_literal};
@@ -12,17 +12,19 @@ use super::connection::Connection;
 use super::identity::{self, Identities};
 use super::slot::{START_OVER, Slot};
 use crate::cdc::machine::MAX_NAMED_TABLES;
-use crate::cdc::machine::start::SnapshotMode;
+use crate::cdc::records::definition::TableName;
 use crate::cdc::records::options::{Operation, Options};
 use crate::postgres::values::names::quote;
 
-/// The first version that can publish generated columns.
+/// The first versions that can publish partitions as their root, and generated columns.
+const ROOT_VERSION: u32 = 130_000;
 const GENERATED_VERSION: u32 = 180_000;
 
 pub(crate) struct Publication {
     pub(crate) name: String,
     mode: Mode,
-    is_via_root: bool,
+    /// `None` unless the user has chosen it.
+    is_via_root: Option<bool>,
     /// The operations that a new publication sends, unless it sends all.
     operations: Option<String>,
     identities: Identities,
@@ -64,6 +66,7 @@ impl Published {
 
 impl Publication {
     pub(crate) fn new(config: &Config, skipped: &[Operation]) -> Result<Self, ConfigError> {
+        const VIA_ROOT: &str = "publish.via.partition.root";
         let modes = [
             ("all_tables", Mode::AllTables),
             ("filtered", Mode::Filtered),
@@ -78,7 +81,7 @@ impl Publication {
         Ok(Self {
             name,
             mode: config.choice("publication.autocreate.mode", &modes)?,
-            is_via_root: config.flag("publish.via.partition.root")?,
+            is_via_root: Some(config.flag(VIA_ROOT)?).filter(|_| !config.is_defaulted(VIA_ROOT)),
             operations: skipped.iter().any(|operation| *operation != Operation::Truncate).then(|| sent.join(",")),
             identities: Identities::new(config)?,
         })
@@ -101,7 +104,7 @@ impl Publication {
         }
         self.identities.apply(connection, &captured).await?;
         let wanted: Vec<_> = captured.into_iter().filter(|table| table.is_logged).collect();
-        let (signals, others): (Vec<_>, Vec<_>) = tables.iter().partition(|table| options.is_signal_table(&table.name));
+        let others = Vec::from_iter(tables.iter().filter(|table| !options.is_signal_table(&table.name)));
         let (statements, added) = match (self.existing(connection).await?, continued) {
             (None, Some(slot)) => bail!(
                 "publication {} does not exist, and a new one would lack the changes since the stored offset; restore \
@@ -109,7 +112,7 @@ impl Publication {
                 self.name,
                 slot.drop_statement()
             ),
-            (None, None) => (self.creation(&wanted, &signals, server_version)?, Vec::new()),
+            (None, None) => (self.creation(&tables, &wanted, options, server_version)?, Vec::new()),
             (Some(existing), _) if self.mode == Mode::Filtered => {
                 let added = wanted.iter().map(|table| table.oid).filter(|oid| !existing.members.contains(oid));
                 (self.alteration(&existing, &others, &wanted, continued.is_some())?, added.collect())
@@ -153,10 +156,10 @@ impl Publication {
         Ok(connection.query(&query).await?.pop())
     }
 
-    fn creation(&self, wanted: &[&Listed], signals: &[&Listed], server_version: u32) -> anyhow::Result<String> {
+    fn creation(&self, all: &[Listed], wanted: &[&Listed], options: &Options, version: u32) -> anyhow::Result<String> {
         let name = escape_identifier(&self.name);
-        let signals = signals.iter().filter(|signal| wanted.iter().all(|table| table.oid != signal.oid));
-        let list = table_list(wanted.iter().chain(signals).copied()).filter(|_| !wanted.is_empty());
+        let signals = all.iter().filter(|it| options.is_signal_table(&it.name) && !options.captures(&it.name));
+        let list = table_list(wanted.iter().copied().chain(signals)).filter(|_| !wanted.is_empty());
         let scope = match self.mode {
             Mode::AllTables => " FOR ALL TABLES".to_owned(),
             Mode::NoTables => String::new(),
@@ -168,10 +171,15 @@ impl Publication {
                 list.as_deref().unwrap_or("...")
             ),
         };
+        // The changes of partitions that are not captured would otherwise be lost.
+        let is_partition = |table: &&Listed| table.ancestors.len() > 1;
+        let parents: BTreeSet<_> = all.iter().filter(is_partition).flat_map(|table| &table.ancestors).collect();
+        let has_only_roots = !wanted.iter().any(is_partition) && wanted.iter().any(|it| parents.contains(&it.oid));
+        let is_via_root = self.is_via_root.unwrap_or(has_only_roots && version >= ROOT_VERSION);
         let parameters = [
-            self.is_via_root.then(|| "publish_via_partition_root = true".to_owned()),
+            is_via_root.then(|| "publish_via_partition_root = true".to_owned()),
             self.operations.as_ref().map(|operations| format!("publish = '{operations}'")),
-            (server_version >= GENERATED_VERSION).then(|| "publish_generated_columns = stored".to_owned()),
+            (version >= GENERATED_VERSION).then(|| "publish_generated_columns = stored".to_owned()),
         ];
         let parameters = parameters.into_iter().flatten().collect::<Vec<_>>().join(", ");
         let with = if parameters.is_empty() { parameters } else { format!(" WITH ({parameters})") };
@@ -239,40 +247,40 @@ impl Publication {
                 batch.warn(format!("signals in {signals} do not arrive, because publication {name} lacks that table"));
             }
         }
-        let is_sent = |table: &&Listed| published.contains_key(&table.oid) && options.captures(&table.name);
-        let sent: Vec<_> = tables.iter().filter(is_sent).collect();
-        let is_related = |a: &Listed, b: &Listed| a.ancestors.contains(&b.oid) || b.ancestors.contains(&a.oid);
-        let silent = tables.iter().filter(|table| !published.contains_key(&table.oid) && options.captures(&table.name));
-        let (related, unrelated): (Vec<&Listed>, Vec<_>) =
-            silent.partition(|table| sent.iter().any(|sent| is_related(sent, table)));
-        let has_rows =
-            |table: &&Listed| options.snapshot_mode != SnapshotMode::NoData && options.snapshots(&table.name);
-        let related = Vec::from_iter(related.into_iter().filter(has_rows));
-        let unnamed = related.len().saturating_sub(MAX_NAMED_TABLES) + unrelated.len().saturating_sub(MAX_NAMED_TABLES);
-        if unnamed > 0 {
-            batch.warn(format!(
-                "the changes of {unnamed} more tables than the warnings name are not published under their names"
-            ));
-        }
-        for Listed { name, .. } in related.into_iter().take(MAX_NAMED_TABLES) {
-            batch.warn(format!(
-                "the topic of {name} gets a snapshot but no changes, which are published for its partitions or its \
-                 root; leave it out with table.exclude.list, or see publish.via.partition.root"
-            ));
-        }
-        for table in unrelated.into_iter().take(MAX_NAMED_TABLES) {
+        let relatives = published_as_relatives(tables, published, |name| options.captures(name));
+        let is_silent = |table: &&Listed| !published.contains_key(&table.oid) && options.captures(&table.name);
+        let is_sent_as_root = |table: &&Listed| relatives.contains(&table.oid) && table.ancestors.len() > 1;
+        // The gap counts those that are not named here.
+        for table in tables.iter().filter(is_silent).filter(|table| !is_sent_as_root(table)).take(MAX_NAMED_TABLES) {
             let quoted = table.name.quoted();
             let remedy = match table {
-                Listed { is_logged: false, .. } => format!("ALTER TABLE {quoted} SET LOGGED;"),
+                _ if relatives.contains(&table.oid) => "they go to the topics of its partitions".to_owned(),
+                Listed { is_logged: false, .. } => format!("run ALTER TABLE {quoted} SET LOGGED;"),
                 Listed { is_partitioned: true, .. } => {
-                    format!("ALTER PUBLICATION {name} SET (publish_via_partition_root = true); and publish the table")
+                    format!(
+                        "run ALTER PUBLICATION {name} SET (publish_via_partition_root = true); and publish the table"
+                    )
                 }
-                _ => format!("ALTER PUBLICATION {name} ADD TABLE {quoted};"),
+                _ => format!("run ALTER PUBLICATION {name} ADD TABLE {quoted};"),
             };
-            batch.warn(format!("the changes of {} are not published under that name; run {remedy}", table.name));
+            batch.warn(format!("the changes of {} are not published under that name; {remedy}", table.name));
         }
         Ok(omits_operations)
     }
+}
+
+/// The tables whose changes are all published under the names of wanted others: their root, or their partitions.
+pub(crate) fn published_as_relatives(
+    tables: &[Listed],
+    published: &BTreeMap<u32, Published>,
+    is_wanted: impl Fn(&TableName) -> bool,
+) -> BTreeSet<u32> {
+    let sent = tables.iter().filter(|table| published.contains_key(&table.oid) && is_wanted(&table.name));
+    let sent: BTreeSet<_> = sent.map(|table| table.oid).collect();
+    let is_missed = |table: &&Listed| !table.is_partitioned && !table.ancestors.iter().any(|oid| sent.contains(oid));
+    let incomplete: BTreeSet<_> = tables.iter().filter(is_missed).flat_map(|table| &table.ancestors).collect();
+    let unpublished = tables.iter().map(|table| table.oid).filter(|oid| !published.contains_key(oid));
+    unpublished.filter(|oid| !incomplete.contains(oid)).collect()
 }
 
 /// Without `ONLY`, a table would bring along those that inherit from it.

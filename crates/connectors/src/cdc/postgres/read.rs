@@ -52,13 +52,6 @@ pub(crate) struct Keyed {
     pub(crate) columns: Vec<String>,
 }
 
-/// A table that the session's open transaction has locked.
-struct Locked {
-    table: Table,
-    from: String,
-    published: Published,
-}
-
 impl Read {
     /// `None` if the machine has the outcome already.
     pub(crate) async fn chunk(
@@ -139,7 +132,7 @@ impl Read {
 
     /// `None` while the table is not as the last survey showed it, or a streamed transaction is not visible.
     async fn start_chunk(
-        Backfill { table: oid, filter, last }: &Backfill,
+        Backfill { table: oid, filter, partition, last }: &Backfill,
         streamed: &[u32],
         session: &mut Session,
         batch: &mut SourceBatch,
@@ -153,11 +146,17 @@ impl Read {
             return Ok(None);
         };
         let locked = lock(&listed, &listed.name, YIELD_LOCKS, session, batch).await?;
-        let Some(Locked { table, from, published }) = locked else { return Ok(None) };
+        let Some((table, from, published)) = locked else { return Ok(None) };
         let definition = &table.definition;
         let order = Order::of(definition, &definition.row_identity).or_else(|| Order::of(definition, &definition.key));
         let after = order.as_ref().zip(last.as_ref()).filter(|(order, last)| order.checksum() == last.order);
         let after = after.map_or_else(|| "true".to_owned(), |(order, last)| order.after(last));
+        let mut filter = filter.clone();
+        if let Some(oid) = partition {
+            // Through the root, since the user may lack the right to read the partition itself.
+            let bounds = format!("SELECT coalesce(pg_get_partition_constraintdef({oid}), 'true')");
+            filter = Some(session.sql.value(&bounds, 0).await?);
+        }
         let condition = format!("({after}) AND ({}\n)", filter.as_deref().unwrap_or("true"));
         let query = select(definition, &from, Some(&published), &condition, order.as_ref());
         let limit = if order.is_some() { format!(" LIMIT {}", session.options.chunk_size) } else { String::new() };
@@ -175,7 +174,7 @@ impl Read {
     ) -> anyhow::Result<Result<Self, &'static str>> {
         let timeout =
             format!("SELECT set_config('lock_timeout', CASE WHEN {MAY_BE_SYNCHRONOUS} THEN '10s' ELSE '0' END, true)");
-        let Some(Locked { table, from, published }) = lock(listed, &keyed.name, &timeout, session, batch).await? else {
+        let Some((table, from, published)) = lock(listed, &keyed.name, &timeout, session, batch).await? else {
             return Ok(Err("the table has left the publication"));
         };
         let (definition, renamed): (_, Vec<_>) = (&table.definition, table.key_names().cloned().collect());
@@ -207,15 +206,15 @@ impl Read {
     }
 }
 
-/// Begins a transaction in which the table stays as it is. The settings and the topic go by `name`. `None` if the table
-/// is not published.
+/// Begins a transaction in which the table stays as it is. The settings and the topic go by `name`. Returns the table,
+/// its [`relation`] and what is published of it, or `None` if nothing is.
 async fn lock(
     listed: &Listed,
     name: &TableName,
     set_timeout: &str,
     session: &mut Session,
     batch: &mut SourceBatch,
-) -> anyhow::Result<Option<Locked>> {
+) -> anyhow::Result<Option<(Table, String, Published)>> {
     let (Session { options, database, sql, .. }, from) = (session, relation(&listed.name, listed.is_partitioned));
     // Each query must see what has committed before it, whatever the role's default is.
     let begin = "BEGIN ISOLATION LEVEL READ COMMITTED READ ONLY";
@@ -226,7 +225,7 @@ async fn lock(
     let Some(published) = published.filter(|_| has_name) else { return Ok(None) };
     let definition =
         definition(sql, &Listed { name: name.clone(), ..listed.clone() }, Some(&published), options).await?;
-    Ok(Some(Locked { table: Table::new(definition, options, batch)?, from, published }))
+    Ok(Some((Table::new(definition, options, batch)?, from, published)))
 }
 
 /// Only a broken connection fails the task, because the stream may be fine.

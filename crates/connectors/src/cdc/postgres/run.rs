@@ -14,9 +14,8 @@ use super::session::{POLL_TIMEOUT, Session};
 use super::snapshot::Snapshot;
 use super::stream::{self, Stream};
 use super::survey::Surveyor;
-use crate::cdc::machine::offset::Offset;
 use crate::cdc::machine::position::Lsn;
-use crate::cdc::machine::{Checkpoint, Notice, Step};
+use crate::cdc::machine::{Checkpoint, Machine, Notice, Step};
 
 pub(crate) struct Run {
     steps: Steps,
@@ -58,13 +57,8 @@ impl Run {
         Self { steps, watchdog }
     }
 
-    pub(crate) const fn offset(&self) -> &Offset {
-        self.steps.session.machine.offset()
-    }
-
-    /// See [`Machine::last_offset`](crate::cdc::machine::Machine::last_offset).
-    pub(crate) fn last_offset(&self, latest: Offset) -> Option<Offset> {
-        self.steps.session.machine.last_offset(latest)
+    pub(crate) const fn machine(&self) -> &Machine {
+        &self.steps.session.machine
     }
 
     /// Lets the server discard the transactions before `end`.
@@ -94,6 +88,7 @@ impl Run {
                 Notice::Progress(text) => tracing::info!("{text}"),
                 Notice::Warning(text) => batch.warn(text),
                 Notice::Gap(text) => batch.report_gap(text),
+                Notice::Repaired => batch.withdraw_gaps(),
             }
         }
         if let Some(checkpoint) = session.machine.checkpoint(!batch.records.is_empty()) {

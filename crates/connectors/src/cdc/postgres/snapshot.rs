@@ -14,12 +14,13 @@ use super::catalog::{self, Listed};
 use super::connection::{Connection, DATA_ROW, READY};
 use super::order::Order;
 use super::pgoutput::data_row;
-use super::publication::Published;
+use super::publication::{Published, published_as_relatives};
 use super::select::{definition, relation, select};
 use super::session::{Budget, POLL_TIMEOUT, Session, to_offsets};
 use crate::cdc::machine::cursor::Cursor;
 use crate::cdc::machine::offset::Offset;
 use crate::cdc::machine::position::Lsn;
+use crate::cdc::machine::start::SnapshotMode;
 use crate::cdc::records::definition::{Column, Definition, TableName};
 use crate::cdc::records::events::Provenance;
 use crate::cdc::records::options::{Operation, Options};
@@ -75,6 +76,11 @@ impl Snapshot {
         cursor: &Cursor,
     ) -> anyhow::Result<Self> {
         let mut tables = catalog::tables(&mut connection).await?;
+        if options.snapshot_mode != SnapshotMode::InitialOnly {
+            // Their rows are read under the names that their changes have.
+            let relatives = published_as_relatives(&tables, &published, |name| options.snapshots(name));
+            tables.retain(|it| !relatives.contains(&it.oid) || options.queries.contains_key(&it.name.to_string()));
+        }
         tables.retain(|table| table.oid >= cursor.table && options.snapshots(&table.name));
         let mut first = None;
         if let Some(table) = tables.first().filter(|table| table.oid == cursor.table) {

@@ -71,6 +71,7 @@ impl Request {
             is_exactly_once,
             reports_transactions: options.has_transaction_metadata,
             merges_topics: options.merges_topics,
+            reports_suspected_gaps: options.reports_suspected_gaps,
         };
         let mut sql = database.endpoint.connect(Protocol::Sql).await?;
         let server_version = sql.value("SHOW server_version_num", 0).await?.parse()?;

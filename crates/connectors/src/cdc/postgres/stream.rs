@@ -214,11 +214,8 @@ impl Stream {
             Message::Change(change) => {
                 let described = self.descriptions.get(change.table)?;
                 if let Err(error) = self.changes.write(change, described, context, session, batch).await? {
-                    session.reject(
-                        mark.position(session.machine.offset(), &session.options.naming.prefix),
-                        &error,
-                        batch,
-                    );
+                    let position = mark.position(session.machine.offset(), &session.options.naming.prefix);
+                    session.reject(position, &error, batch);
                 }
             }
             Message::Truncate { tables } => {

@@ -8,7 +8,8 @@ use vltava_connect_api::SourceBatch;
 
 use super::catalog::{self, Listed};
 use super::connection::{BEGIN_SNAPSHOT, Connection, LOCK_NOT_AVAILABLE, ServerError, YIELD_LOCKS};
-use super::publication::{Publication, Published};
+use super::order::INTEGER_OIDS;
+use super::publication::{Publication, Published, published_as_relatives};
 use super::server;
 use crate::cdc::machine::position::Lsn;
 use crate::cdc::machine::start::SnapshotMode;
@@ -23,6 +24,7 @@ use crate::cdc::records::options::{Operation, Options};
 const SCHEMAS_VERSION: u32 = 150_000;
 
 /// Types, and their arrays where there are two.
+const INT4_OID: u32 = 23;
 const TEXT_OID: u32 = 25;
 const VARCHAR_OID: u32 = 1043;
 const VARCHAR_ARRAY_OID: u32 = 1015;
@@ -30,7 +32,7 @@ const NUMERIC_OIDS: [u32; 2] = [1700, 1231];
 const TIME_OIDS: [u32; 8] = [1083, 1183, 1114, 1115, 1184, 1185, 1266, 1270];
 
 /// The types whose records no setting changes: `boolean`, the integers, `text`, `char`, `varchar` and `uuid`.
-const PLAIN_OIDS: [u32; 8] = [16, 20, 21, 23, TEXT_OID, 1042, VARCHAR_OID, 2950];
+const PLAIN_OIDS: [u32; 8] = [16, 20, 21, INT4_OID, TEXT_OID, 1042, VARCHAR_OID, 2950];
 
 /// Of a second, in a time that declares none.
 const DEFAULT_DIGITS: i32 = 6;
@@ -63,8 +65,6 @@ struct Attribute {
     modifier: i32,
     /// The transaction that has last altered it, or 0 if it is as the table was created.
     version: u32,
-    /// By a later transaction than the one that created the table.
-    was_altered: bool,
     is_generated: bool,
     fills_old_rows: bool,
     labels: Vec<(u32, String)>,
@@ -100,7 +100,8 @@ struct Members {
 impl Surveyor<'_> {
     /// Takes a survey in a transaction of its own.
     pub(crate) async fn take(self, connection: &mut Connection, batch: &mut SourceBatch) -> anyhow::Result<Survey> {
-        self.take_after(BEGIN_SNAPSHOT, connection, batch).await
+        connection.execute(BEGIN_SNAPSHOT).await?;
+        self.complete(connection, batch).await
     }
 
     /// As [`Surveyor::take`], but gives up rather than hold up the stream.
@@ -109,7 +110,8 @@ impl Surveyor<'_> {
         connection: &mut Connection,
         batch: &mut SourceBatch,
     ) -> anyhow::Result<Option<Survey>> {
-        match self.take_after(&format!("{BEGIN_SNAPSHOT}; {YIELD_LOCKS}"), connection, batch).await {
+        connection.execute(&format!("{BEGIN_SNAPSHOT}; {YIELD_LOCKS}")).await?;
+        match self.complete(connection, batch).await {
             Err(error) if error.is::<ServerError>() => {
                 if ServerError::code(&error) != LOCK_NOT_AVAILABLE {
                     batch.warn(format!("a check of the captured tables has failed, and is repeated: {error:#}"));
@@ -144,7 +146,7 @@ impl Surveyor<'_> {
         }
         let is_captured = |table: &&Listed| self.options.captures(&table.name);
         let names: BTreeMap<_, _> = tables.iter().filter(is_captured).map(|table| (table.oid, &table.name)).collect();
-        let is_sent = |oid: u32| published.contains_key(&oid) && names.contains_key(&oid);
+        let relatives = published_as_relatives(&tables, &published, |name| self.options.captures(name));
         let mut captured = BTreeMap::new();
         for details in details(connection, names.keys()).await? {
             let (oid, published) = (details.oid, published.get(&details.oid));
@@ -156,9 +158,8 @@ impl Surveyor<'_> {
                 table.may_be_unlogged = !entries.contains_key(&oid);
                 table.memberships = found.iter().map(|(entry, link)| entry ^ link).collect();
             }
-            let mut relatives = lineage(&placements, oid).map(|it| &it.part).chain(&table.parts);
             table.deficiency = match published {
-                None if relatives.any(|it| is_sent(it.id)) => Some(Deficiency::PublishedAsRelative),
+                None if relatives.contains(&oid) => Some(Deficiency::PublishedAsRelative),
                 None => Some(Deficiency::Unpublished),
                 Some(_) if omits_operations => Some(Deficiency::OmittedOperations),
                 Some(_) if table.parts.iter().any(|part| !part.is_logged) => Some(Deficiency::UnloggedPartition),
@@ -181,13 +182,7 @@ impl Surveyor<'_> {
         })
     }
 
-    async fn take_after(
-        self,
-        begin: &str,
-        connection: &mut Connection,
-        batch: &mut SourceBatch,
-    ) -> anyhow::Result<Survey> {
-        connection.execute(begin).await?;
+    async fn complete(self, connection: &mut Connection, batch: &mut SourceBatch) -> anyhow::Result<Survey> {
         let survey = self.read(connection, Lsn(0), batch).await?;
         connection.execute("COMMIT").await?;
         Ok(Survey { position: server::visible_end(connection).await?, ..survey })
@@ -221,6 +216,7 @@ impl Surveyor<'_> {
         let is_captured =
             |column: &&Attribute| key.contains(&column.name) || options.captures_column(name, &column.name);
         let add_version = |checksum, column: &Attribute| crc32c::crc32c_append(checksum, &column.version.to_be_bytes());
+        let altered = || sent.iter().filter(|column| column.version != 0);
         let column = |column: &Attribute| ObservedColumn {
             number: column.number,
             name: column.name.clone(),
@@ -229,38 +225,26 @@ impl Surveyor<'_> {
             labels: column.labels.clone(),
         };
         let of_key = Vec::from_iter(sent.iter().filter(|column| key.contains(&column.name)));
-        let typed_key = of_key.iter().map(|column| (column.name.as_str(), type_id(column.type_oid, column.modifier)));
+        let typed_key = of_key.iter().map(|it| (it.name.as_str(), key_type_id(it.type_oid, it.modifier)));
+        let has_plain_key = of_key.iter().all(|column| PLAIN_OIDS.contains(&column.type_oid));
+        let typed_columns = sent.iter().map(|it| (it.name.as_str(), type_id(it.type_oid, it.modifier)));
         let hides_key_changes = identity.is_some_and(|identity| key.iter().any(|name| !identity.contains(name)))
             && !options.skipped.contains(&Operation::Update);
         ObservedTable {
             last_dropped_column,
             key_checksum: if of_key.len() == key.len() { key_checksum(typed_key) } else { 0 },
-            has_altered_key: of_key.iter().any(|column| column.was_altered),
-            key_form: if of_key.iter().all(|column| PLAIN_OIDS.contains(&column.type_oid)) {
-                0
-            } else {
-                options.modes.checksum()
-            },
+            key_form: if has_plain_key { 0 } else { options.modes.checksum() },
             deficiency: hides_key_changes.then_some(Deficiency::OtherIdentity),
             columns: sent.iter().filter(is_captured).map(column).collect(),
             last_column,
             key: key.iter().filter_map(number).collect(),
-            shape: shape(
-                &name.to_string(),
-                sent.iter().map(|column| (column.name.as_str(), type_id(column.type_oid, column.modifier))),
-                &key,
-            ),
-            version: sent.iter().filter(is_captured).fold(toast, add_version),
-            key_version: sent
-                .iter()
-                .filter(|column| key.contains(&column.name) && column.version != 0)
-                .fold(0, add_version),
-            may_be_unlogged: false,
+            shape: shape(&name.to_string(), typed_columns, &key),
+            // `VACUUM FULL` alters the columns that were added with a default.
+            version: if toast == 0 { altered().filter(is_captured).fold(0, add_version) } else { toast },
+            key_version: altered().filter(|column| key.contains(&column.name)).fold(0, add_version),
             has_reliable_version: toast != 0,
-            memberships: Vec::new(),
-            is_published_since_creation: false,
-            parts: Vec::new(),
             readability,
+            ..ObservedTable::default()
         }
     }
 
@@ -311,6 +295,11 @@ pub(crate) fn type_id(oid: u32, modifier: i32) -> u32 {
     if modifier < 0 { oid } else { crc32c::crc32c_append(oid, &modifier.to_be_bytes()) }
 }
 
+/// As [`type_id`], and equal for all integers, since a target finds a row by their value.
+pub(crate) fn key_type_id(oid: u32, modifier: i32) -> u32 {
+    if INTEGER_OIDS.contains(&oid) { INT4_OID } else { type_id(oid, modifier) }
+}
+
 /// A table, and then the partitioned tables above it.
 fn lineage(placements: &BTreeMap<u32, Placement>, oid: u32) -> impl Iterator<Item = &Placement> {
     std::iter::successors(placements.get(&oid), |placement| placements.get(&placement.parent?))
@@ -347,7 +336,7 @@ async fn details(connection: &mut Connection, oids: impl Iterator<Item = &u32>) 
                 ELSE relreplident = 'i' AND is_identity END) AS identity, \
             ARRAY(SELECT json_build_object('number', attnum, 'name', attname, 'type_oid', atttypid::int8, 'modifier', atttypmod, \
                 'version', CASE WHEN a.xmin = s.xmin AND a.cmin = s.cmin THEN 0 ELSE a.xmin::text::int8 END, \
-                'was_altered', NOT a.xmin = s.xmin, 'is_generated', attgenerated <> '', \
+                'is_generated', attgenerated <> '', \
                 'fills_old_rows', atthasmissing OR attgenerated <> '' OR (relkind = 'p' AND atthasdef) \
                     OR attname = ANY (filled_in_partitions), \
                 'labels', ARRAY(SELECT json_build_array(e.oid::int8, enumlabel) FROM pg_enum e \

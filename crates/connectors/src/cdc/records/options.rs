@@ -41,6 +41,7 @@ pub(crate) struct Options {
     pub(crate) chunk_size: usize,
     /// Whether a transform may send several tables to one topic.
     pub(crate) merges_topics: bool,
+    pub(crate) reports_suspected_gaps: bool,
     /// A checksum of the settings that select columns.
     pub(crate) selection: u32,
     /// As `schema.table`.
@@ -129,6 +130,7 @@ impl Options {
             skips_invalid_events: config.choice("event.processing.failure.handling.mode", &failure_modes)?,
             chunk_size: config.number("incremental.snapshot.chunk.size", 1)?,
             merges_topics: merges_topics(config),
+            reports_suspected_gaps: config.flag("vltava.suspected.gaps.enable")?,
             selection: selection(config),
             signal_tables: signal_tables(config),
             replaces_nulls: None,

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use super::KEYS;
 use super::database::{Change, Database, Effect, Table};
 use crate::cdc::machine::backfill::Backfill;
 use crate::cdc::machine::cursor::{Bound, Cursor, Key};
@@ -21,6 +22,10 @@ pub(super) struct Connector {
     pub(super) run: Option<Run>,
     pub(super) refusal: Option<Refusal>,
     pub(super) gaps: Vec<String>,
+    pub(super) warnings: Vec<String>,
+    /// The table of each complete backfill that was not limited to a partition, and of the running one.
+    pub(super) rereads: Vec<&'static str>,
+    reread: Option<&'static str>,
     /// By topic and key. A large value is `None` if no record has had it.
     pub(super) targets: BTreeMap<&'static str, BTreeMap<u32, (u32, Option<u32>)>>,
     /// Counts the reads and the stream's records, on which the targets depend.
@@ -64,8 +69,21 @@ struct Record {
 
 impl Connector {
     pub(super) fn new(policy: Policy, captured: BTreeSet<&'static str>) -> Self {
-        let (stored, run, refusal, gaps, targets, applied) = Default::default();
-        Self { policy, captured, stored, run, refusal, gaps, targets, deliveries: 0, applied }
+        let (stored, run, refusal, gaps, warnings, rereads, reread, targets, applied) = Default::default();
+        Self {
+            policy,
+            captured,
+            stored,
+            run,
+            refusal,
+            gaps,
+            warnings,
+            rereads,
+            reread,
+            targets,
+            deliveries: 0,
+            applied,
+        }
     }
 
     pub(super) fn step(&mut self, database: &mut Database, now_ms: i64) {
@@ -97,6 +115,7 @@ impl Connector {
             Step::ListWriters(_) => run.machine.on_writers(database.invisible.iter().map(|(id, _)| *id).collect()),
             Step::ReadChunk(backfill, streamed) => {
                 run.read_chunk(&backfill, &streamed, database);
+                self.reread = database.tables.get(&backfill.table).filter(|_| backfill.is_whole()).map(|it| it.name);
                 self.deliveries += 1;
             }
             Step::Idle => {}
@@ -153,22 +172,19 @@ impl Connector {
         }
         opened.survey = Some(database.survey(&self.captured));
         let machine = Machine::new(self.policy, plan, opened, now_ms).unwrap();
-        self.run = Some(Run {
-            machine,
-            snapshot: database.tables.clone(),
-            stream: None,
-            records: vec![],
-            offset: None,
-            is_covered: true,
-        });
+        let snapshot = database.tables.clone();
+        self.run = Some(Run { machine, snapshot, stream: None, records: vec![], offset: None, is_covered: true });
         self.report(false, database);
     }
 
     fn report(&mut self, has_records: bool, database: &mut Database) {
         let run = self.run.as_mut().unwrap();
         for notice in run.machine.take_notices() {
-            if let Notice::Gap(text) = notice {
-                self.gaps.push(text);
+            match notice {
+                Notice::Gap(text) => self.gaps.push(text),
+                Notice::Warning(text) => self.warnings.push(text),
+                Notice::Progress(text) => self.rereads.extend(self.reread.filter(|_| text.contains("incremental"))),
+                Notice::Repaired => unreachable!("every table of the model can be read again"),
             }
         }
         let checkpoint = run.machine.checkpoint(has_records);
@@ -236,7 +252,8 @@ impl Run {
             return self.machine.on_chunk(Chunk::Busy);
         };
         let is_unread = |row: &(&u32, _)| backfill.last.as_ref().is_none_or(|last| last.key < key(*row.0));
-        let rows: Vec<_> = table.rows.iter().filter(is_unread).take(CHUNK_ROWS).collect();
+        let rows = table.rows.iter().filter(|row| backfill.partition.is_none_or(|id| *row.0 == KEYS + id));
+        let rows: Vec<_> = rows.filter(is_unread).take(CHUNK_ROWS).collect();
         self.records.extend(rows.iter().map(|row| Record::read(table.name, *row)));
         let (last, end) =
             (rows.last().map(|row| bound(*row.0)), ReadEnd { flushed: database.end, visible: database.end });

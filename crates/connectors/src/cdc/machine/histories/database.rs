@@ -5,9 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::cdc::machine::position::{Commit, History, Lsn};
 use crate::cdc::machine::signal::Signal;
 use crate::cdc::machine::start::{Server, SlotPosition};
-use crate::cdc::machine::survey::{
-    ObservedColumn, ObservedPart, ObservedTable, PublicationVersion, Readability, Survey, shape,
-};
+use crate::cdc::machine::survey::{ObservedColumn, ObservedPart, ObservedTable, PublicationVersion, Survey, shape};
 
 /// By key, a small value and a large one, which the log has only when it changes.
 pub(super) type Rows = BTreeMap<u32, (u32, u32)>;
@@ -30,10 +28,11 @@ pub(super) struct Database {
     last_id: u32,
 }
 
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(super) struct Table {
     pub(super) name: &'static str,
     pub(super) column: u32,
+    pub(super) key_type: u32,
     pub(super) file: u32,
     pub(super) version: u32,
     pub(super) was_truncated: bool,
@@ -76,18 +75,7 @@ impl Database {
 
     pub(super) fn create(&mut self, name: &'static str) -> u32 {
         let id = self.new_id();
-        self.tables.insert(
-            id,
-            Table {
-                name,
-                column: 0,
-                file: id,
-                version: 0,
-                was_truncated: false,
-                partitions: vec![],
-                rows: Rows::new(),
-            },
-        );
+        self.tables.insert(id, Table { name, file: id, ..Table::default() });
         id
     }
 
@@ -131,62 +119,48 @@ impl Database {
 
     pub(super) fn survey(&self, captured: &BTreeSet<&str>) -> Survey {
         let observe = |(&id, table): (&u32, &Table)| {
-            let own = ObservedPart {
-                id,
-                file: table.file,
-                was_truncated: table.was_truncated,
-                is_logged: true,
-                has_rows: true,
-                link: 0,
-                was_attached: false,
-            };
-            let column = ObservedColumn {
-                number: 1,
-                name: table.column.to_string(),
-                type_id: 0,
-                fills_old_rows: false,
-                labels: vec![],
-            };
+            let own = ObservedPart { file: table.file, was_truncated: table.was_truncated, ..part(id) };
+            let key = ObservedColumn { type_id: table.key_type, ..ObservedColumn::default() };
+            let column = ObservedColumn { number: 1, name: table.column.to_string(), ..ObservedColumn::default() };
             let observed = ObservedTable {
-                columns: vec![column],
+                columns: vec![key, column],
                 last_column: 1,
-                last_dropped_column: 0,
                 key: vec![0],
-                key_checksum: 0,
-                has_altered_key: false,
-                key_form: 0,
-                deficiency: None,
                 shape: table.shape(),
                 version: table.version,
-                key_version: 0,
+                key_version: table.key_type,
                 may_be_unlogged: self.publishes_all,
                 has_reliable_version: self.has_toast_tables,
                 memberships: Vec::from_iter(self.publication),
                 is_published_since_creation: self.publication.is_some_and(|publication| publication < id),
                 parts: [&[own], &table.partitions[..]].concat(),
-                readability: Readability::Repeatable,
+                ..ObservedTable::default()
             };
             (id, observed)
         };
         Survey {
             position: self.end,
             publication: self.publication.map(|id| PublicationVersion { id, version: 0 }),
-            selection: 0,
-            labels: BTreeSet::new(),
             newest: self.tables.keys().copied().max().unwrap_or(0),
             newest_file: self.tables.values().map(|table| table.file).max().unwrap_or(0),
             names: self.tables.iter().map(|(id, table)| (*id, table.name.to_owned())).collect(),
             captured: self.tables.iter().filter(|(_, table)| captured.contains(table.name)).map(observe).collect(),
+            ..Survey::default()
         }
     }
 }
 
 impl Table {
-    pub(super) const fn rewrite(&mut self, file: u32) {
-        (self.file, self.was_truncated) = (file, false);
+    pub(super) fn replace_files(&mut self, file: u32, is_truncate: bool) {
+        (self.file, self.was_truncated) = (file, is_truncate);
+        self.partitions.iter_mut().for_each(|part| (part.file, part.was_truncated) = (file, is_truncate));
     }
 
     fn shape(&self) -> u32 {
         shape(self.name, [("", self.column)], [])
     }
+}
+
+pub(super) fn part(id: u32) -> ObservedPart {
+    ObservedPart { id, file: id, is_logged: true, has_rows: true, ..ObservedPart::default() }
 }

@@ -1,5 +1,6 @@
 //! Seeded histories of changes, migrations, edits of the settings, restores, failovers and kills. Each must end with
-//! equal tables, a gap that names the table, or a refusal that no retry clears.
+//! equal tables, a gap or a warning that names the table, or a refusal that no retry clears. One without losses must
+//! have no gap, and read a table again only for a cause.
 
 mod connector;
 mod database;
@@ -7,7 +8,7 @@ mod database;
 use std::collections::BTreeSet;
 
 use self::connector::Connector;
-use self::database::{Database, Effect};
+use self::database::{Database, Effect, part};
 use super::position::Lsn;
 use super::signal::Signal;
 use super::start::{Policy, SnapshotMode};
@@ -25,9 +26,6 @@ const UNVERIFIED: &str = "if it was restored";
 
 const NAMES: [&str; 3] = ["orders", "items", "users"];
 
-/// A `TRUNCATE` of a partitioned table is a gap. Histories without losses give only this one partitions, and never truncate it.
-const PARTITIONED: &str = NAMES[1];
-
 /// Never captured.
 const STAGED: &str = "staged";
 
@@ -42,6 +40,8 @@ struct History {
     allows_losses: bool,
     /// If a restore or a failover has undone something that was delivered: how many gaps there were before.
     lost_deliveries: Option<usize>,
+    /// The table of each event after which it may have to be read again.
+    causes: Vec<&'static str>,
     trace: Vec<String>,
 }
 
@@ -54,9 +54,14 @@ enum Ending {
 
 #[test]
 fn histories_end_with_equal_tables_or_a_named_gap() {
-    let endings: Vec<_> = (0..SEEDS).map(|seed| History::new(seed).run()).collect();
+    let mut histories: Vec<_> = (0..SEEDS).map(History::new).collect();
+    let endings: Vec<_> = histories.iter_mut().map(History::run).collect();
     let share = |ending| endings.iter().filter(|it| **it == ending).count() as f64 / SEEDS as f64;
     assert!(share(Ending::Equal) > 0.5 && share(Ending::Gap) > 0.1 && share(Ending::Refusal) > 0.01);
+    let lossless = histories.iter().filter(|history| !history.allows_losses);
+    let (strict, usual): (Vec<_>, Vec<_>) = lossless.partition(|it| it.connector.policy.reports_suspected_gaps);
+    usual.iter().for_each(|it| assert_eq!(it.needless(), (0, 0), "{:?} after {:?}", it.connector.gaps, it.trace));
+    assert!(strict.iter().map(|it| it.needless()).any(|(gaps, rereads)| gaps > 0 && rereads > 0));
 }
 
 impl History {
@@ -67,6 +72,7 @@ impl History {
             is_exactly_once: seed.is_multiple_of(2),
             reports_transactions: false,
             merges_topics: false,
+            reports_suspected_gaps: seed % 11 < 5,
         };
         let mut history = Self {
             random: seed,
@@ -76,10 +82,11 @@ impl History {
             backup: None,
             allows_losses: seed % 4 >= 2,
             lost_deliveries: None,
+            causes: vec![],
             trace: vec![format!("seed {seed}")],
         };
         history.database.publication = Some(history.database.new_id());
-        history.database.publishes_all = history.allows_losses && !seed.is_multiple_of(3);
+        history.database.publishes_all = !seed.is_multiple_of(3);
         history.database.has_toast_tables = seed % 7 < 4;
         for name in &NAMES[..2] {
             let table = history.database.create(name);
@@ -89,7 +96,7 @@ impl History {
         history
     }
 
-    fn run(mut self) -> Ending {
+    fn run(&mut self) -> Ending {
         for _ in 0..EVENTS {
             self.event();
             let steps = [0, 0, 1, 2, 4, 12][self.below(6) as usize];
@@ -148,6 +155,9 @@ impl History {
         self.database.invisible = None;
         // Every migration takes room in the log, as do other databases.
         self.database.end.0 += 1;
+        let has_cause = self.database.find(name).is_none() || matches!(kind, 62..67 | 70..75);
+        let is_captured = self.connector.captured.contains(name);
+        self.causes.extend((if is_captured { has_cause } else { matches!(kind, 75..79) }).then_some(name));
         let Some(table) = self.database.find(name) else {
             self.database.create(name);
             return;
@@ -157,7 +167,7 @@ impl History {
         let found = self.database.tables.get_mut(&table).unwrap();
         match kind {
             0..50 => self.write(table),
-            50..60 => {
+            50..58 => {
                 let before = self.database.tables.clone();
                 self.write(table);
                 self.database.invisible = self
@@ -167,30 +177,23 @@ impl History {
                     .filter(|_| self.database.publication.is_some())
                     .map(|it| (it.commit.transaction, before));
             }
-            60..62 if self.allows_losses || name != PARTITIONED => self.truncate(table),
-            60..65 => {
-                found.rewrite(id);
-                found.version = id;
+            // `VACUUM FULL`.
+            58..60 | 67 => found.replace_files(id, false),
+            60..62 => self.truncate(table),
+            // Another type for a value, or a wider one for the key.
+            62..65 => {
+                found.replace_files(id, false);
+                (found.version, found.key_type) = (id, if kind == 64 { id } else { found.key_type });
                 found.rows.values_mut().for_each(|row| *row = (row.0 + 1, row.1 + 1));
             }
             65..67 => {
                 found.column = id;
                 found.rows.values_mut().for_each(|row| row.0 += 1);
             }
-            68..70 if self.allows_losses || name == PARTITIONED => {
-                found.partitions.push(ObservedPart {
-                    id,
-                    file: id,
-                    was_truncated: false,
-                    is_logged: true,
-                    has_rows: true,
-                    link: id,
-                    was_attached: true,
-                });
-                found.rows.insert(KEYS + id, (id, id));
+            68..70 => {
+                found.partitions.push(ObservedPart { link: id, was_attached: true, ..part(id) });
+                found.rows.extend((kind == 68).then_some((KEYS + id, (id, id))));
             }
-            // `VACUUM FULL`.
-            67..70 => found.rewrite(id),
             70..75 => _ = self.commit(0, vec![Effect::Signal(Signal::execute(name.to_owned(), None))]),
             75..79 => {
                 self.connector.captured.insert(name);
@@ -226,7 +229,7 @@ impl History {
                     self.write(table);
                 }
                 let (file, found) = (self.database.new_id(), self.database.tables.get_mut(&table).unwrap());
-                found.rewrite(file);
+                found.replace_files(file, false);
                 found.version = if has_toast_tables { file } else { found.version };
                 found.rows.pop_first();
                 found.rows.insert(KEYS + file, (id, id));
@@ -235,12 +238,14 @@ impl History {
             // A partition is truncated. In the transaction that has truncated its root, it keeps its file.
             104..110 => {
                 let Some(partition) = found.partitions.last_mut() else { return };
-                partition.file = id;
+                (partition.file, partition.was_truncated) = (id, true);
+                let key = KEYS + partition.id;
                 if kind.is_multiple_of(2) {
+                    self.settle();
                     self.truncate(table);
-                    self.write(table);
+                    self.commit(table, vec![Effect::Row { old: None, new: Some((key, 0, Some(0))) }]);
                 }
-                self.database.tables.get_mut(&table).unwrap().rows.pop_last();
+                self.database.tables.get_mut(&table).unwrap().rows.remove(&key);
             }
             _ => {
                 self.database.publication = None;
@@ -274,8 +279,8 @@ impl History {
     fn truncate(&mut self, table: u32) {
         let transaction = self.commit(table, vec![Effect::Truncate]);
         let found = self.database.tables.get_mut(&table).unwrap();
-        (found.rows, found.file, found.was_truncated) = (Default::default(), transaction, true);
-        found.partitions.iter_mut().for_each(|partition| partition.file = transaction);
+        found.rows.clear();
+        found.replace_files(transaction, true);
     }
 
     fn commit(&mut self, table: u32, effects: Vec<Effect>) -> u32 {
@@ -332,7 +337,15 @@ impl History {
         }
     }
 
-    fn check(mut self) -> Ending {
+    /// How many gaps and complete rereads have no cause, in a history without losses.
+    fn needless(&self) -> (usize, usize) {
+        let gaps = self.connector.gaps.iter().filter(|gap| !gap.contains(UNVERIFIED) || self.database.start_us == 0);
+        let count = |names: &[&str], name| names.iter().filter(|it| **it == name).count();
+        let rereads = NAMES.map(|name| count(&self.connector.rereads, name).saturating_sub(count(&self.causes, name)));
+        (gaps.count(), rereads.iter().sum())
+    }
+
+    fn check(&mut self) -> Ending {
         if self.connector.refusal.is_some() {
             assert!(self.lost_deliveries.is_some(), "{:?} after {:?}", self.connector.refusal, self.trace);
             self.database.end = Lsn(self.database.end.0 + 10_000);
@@ -346,14 +359,15 @@ impl History {
                 assert!(self.connector.targets[NAMES[0]].contains_key(key), "skipped {key} after {:?}", self.trace);
             }
         }
-        let Self { database, connector: Connector { captured, targets, gaps, stored, .. }, trace, .. } = &self;
+        let Self { database, connector: Connector { captured, targets, gaps, stored, .. }, trace, .. } = &*self;
         let is_unverified = |gap: &String| gap.contains(UNVERIFIED) && database.start_us != 0;
-        assert!(self.allows_losses || gaps.iter().all(is_unverified), "{gaps:?} after {trace:?}");
         assert_eq!(stored.as_ref().unwrap().gaps.is_some(), !gaps.is_empty(), "{trace:?}");
         if self.lost_deliveries.is_some_and(|at| gaps[at..].iter().any(is_unverified)) {
             return Ending::Gap;
         }
-        for name in captured {
+        let mut warnings = self.connector.warnings.clone();
+        warnings.retain(|warning| self.allows_losses && warning.contains("targets missed"));
+        for name in captured.iter().filter(|name| !warnings.iter().any(|warning| warning.contains(**name))) {
             let rows = database.find(name).into_iter().flat_map(|table| &database.tables[&table].rows);
             let mut target = targets.get(name).cloned().unwrap_or_default();
             for (id, (small, large)) in rows {
