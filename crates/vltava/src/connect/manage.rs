@@ -4,12 +4,13 @@ use anyhow::Context as _;
 use clap::Subcommand;
 use hyper::Method;
 use serde_json::{Value, json};
-use vltava_cli::commands::report::{Format, Report};
+use vltava_cli::commands::report::{Format, Report, Selection};
 use vltava_cli::console::Console;
 use vltava_connect::TargetState;
 
+use super::capture::{self, Request};
+use super::read_connector;
 use super::rest_client::RestClient;
-use super::{read_connector, snapshot};
 
 #[derive(clap::Args)]
 pub struct Arguments {
@@ -25,15 +26,15 @@ pub struct Arguments {
 #[derive(Subcommand)]
 enum Action {
     /// Show all connectors and the states of their tasks.
-    List,
+    List(Selection),
     /// Show a connector's tasks, with their last progress and last error.
-    Status { name: String },
+    Status(View),
     /// Create a connector from a properties file or a JSON file.
     Create { file: String },
     /// Replace a connector's settings by those in a file, or create it.
     Update { file: String },
     /// Show a connector's settings.
-    Config { name: String },
+    Config(View),
     /// Pause a connector.
     Pause { name: String },
     /// Run a paused or stopped connector.
@@ -45,7 +46,7 @@ enum Action {
     /// Delete a connector. Its offsets remain.
     Delete { name: String },
     /// Show a connector's committed offsets.
-    Offsets { name: String },
+    Offsets(View),
     /// Delete a stopped connector's offsets, so that it starts from the beginning.
     ResetOffsets { name: String },
     /// Have a change capture connector read tables again, while it goes on streaming.
@@ -55,13 +56,22 @@ enum Action {
         #[arg(required = true)]
         tables: Vec<String>,
     },
+    /// Remove the gaps from a change capture connector's status, once you have dealt with them.
+    AcknowledgeGaps { name: String },
     /// Show the connector classes of the worker.
-    Plugins,
+    Plugins(Selection),
+}
+
+#[derive(clap::Args)]
+struct View {
+    name: String,
+    #[command(flatten)]
+    selection: Selection,
 }
 
 /// What to print.
 enum Outcome {
-    Found(Report),
+    Found(Report, Selection),
     Done(String),
 }
 
@@ -69,7 +79,9 @@ pub fn run(arguments: Arguments) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let mut console = Console::of_process();
     let printed = match runtime.block_on(perform(arguments.action, &arguments.client))? {
-        Outcome::Found(report) => console.text(report.show(arguments.output, console.colours)),
+        Outcome::Found(report, selection) => {
+            console.text(selection.apply(&report)?.show(arguments.output, console.colours))
+        }
         Outcome::Done(message) => console.complain(message),
     };
     printed.or_else(|error| if error.kind() == std::io::ErrorKind::BrokenPipe { Ok(()) } else { Err(error.into()) })
@@ -81,8 +93,9 @@ async fn perform(action: Action, client: &RestClient) -> anyhow::Result<Outcome>
         client.call(method, &[&["connectors", name], rest].concat(), body).await?;
         Ok(Outcome::Done(format!("{done} {name}")))
     };
+    let request = async |name: &str, request| capture::send(client, name, request).await.map(Outcome::Done);
     match action {
-        Action::List => {
+        Action::List(selection) => {
             let mut statuses = Vec::new();
             for name in items(&get(&["connectors"]).await?).iter().filter_map(Value::as_str) {
                 statuses.push(get(&["connectors", name, "status"]).await?);
@@ -91,9 +104,11 @@ async fn perform(action: Action, client: &RestClient) -> anyhow::Result<Outcome>
                 let tasks = items(&status["tasks"]).iter().map(|task| task["state"].clone()).collect();
                 vec![status["name"].clone(), status["type"].clone(), status["connector"]["state"].clone(), tasks]
             };
-            Ok(found(&["name", "type", "state", "tasks"], statuses.iter().map(row)))
+            Ok(Outcome::Found(found(&["name", "type", "state", "tasks"], statuses.iter().map(row)), selection))
         }
-        Action::Status { name } => Ok(status(&get(&["connectors", &name, "status"]).await?)),
+        Action::Status(View { name, selection }) => {
+            Ok(Outcome::Found(status(&get(&["connectors", &name, "status"]).await?), selection))
+        }
         Action::Create { file } => {
             let connector = read_connector(&file)?;
             let name = connector.properties.get("name").with_context(|| format!("{file} does not set name"))?.trim();
@@ -109,10 +124,11 @@ async fn perform(action: Action, client: &RestClient) -> anyhow::Result<Outcome>
             let name = properties.get("name").with_context(|| format!("{file} does not set name"))?.trim();
             change(Method::PUT, name, &["config"], Some(json!(properties)), "updated").await
         }
-        Action::Config { name } => {
+        Action::Config(View { name, selection }) => {
             let config = get(&["connectors", &name, "config"]).await?;
             let settings = config.as_object().into_iter().flatten();
-            Ok(found(&["name", "value"], settings.map(|(name, value)| vec![json!(name), value.clone()])))
+            let rows = settings.map(|(name, value)| vec![json!(name), value.clone()]);
+            Ok(Outcome::Found(found(&["name", "value"], rows), selection))
         }
         Action::Pause { name } => change(Method::PUT, &name, &["pause"], None, "paused").await,
         Action::Resume { name } => change(Method::PUT, &name, &["resume"], None, "resumed").await,
@@ -124,19 +140,23 @@ async fn perform(action: Action, client: &RestClient) -> anyhow::Result<Outcome>
             Ok(Outcome::Done(format!("restarted {name}")))
         }
         Action::Delete { name } => change(Method::DELETE, &name, &[], None, "deleted").await,
-        Action::Offsets { name } => {
-            Ok(table(&get(&["connectors", &name, "offsets"]).await?["offsets"], &["partition", "offset"]))
+        Action::Offsets(View { name, selection }) => {
+            let response = get(&["connectors", &name, "offsets"]).await?;
+            Ok(Outcome::Found(table(&response["offsets"], &["partition", "offset"]), selection))
         }
         Action::ResetOffsets { name } => {
             change(Method::DELETE, &name, &["offsets"], None, "reset the offsets of").await
         }
-        Action::Snapshot { name, tables } => snapshot::request(client, &name, &tables).await.map(Outcome::Done),
-        Action::Plugins => Ok(table(&get(&["connector-plugins"]).await?, &["class", "type", "version"])),
+        Action::Snapshot { name, tables } => request(&name, Request::Snapshot { tables }).await,
+        Action::AcknowledgeGaps { name } => request(&name, Request::AcknowledgeGaps).await,
+        Action::Plugins(selection) => {
+            Ok(Outcome::Found(table(&get(&["connector-plugins"]).await?, &["class", "type", "version"]), selection))
+        }
     }
 }
 
 /// One row for each task, or one for a connector without tasks.
-fn status(status: &Value) -> Outcome {
+fn status(status: &Value) -> Report {
     let now = vltava_host::clock::now().0;
     let age =
         |time_ms: &Value| json!(time_ms.as_i64().map(|time_ms| format!("{} s ago", (now - time_ms).max(0) / 1000)));
@@ -159,15 +179,15 @@ fn status(status: &Value) -> Outcome {
 }
 
 /// These fields of each object in a list.
-fn table(list: &Value, columns: &[&'static str]) -> Outcome {
+fn table(list: &Value, columns: &[&'static str]) -> Report {
     found(columns, items(list).iter().map(|item| columns.iter().map(|column| item[column].clone()).collect()))
 }
 
-fn found(columns: &[&'static str], rows: impl Iterator<Item = Vec<Value>>) -> Outcome {
+fn found(columns: &[&'static str], rows: impl Iterator<Item = Vec<Value>>) -> Report {
     let is_failed = |_: &str, cell: &Value| cell == "FAILED" || items(cell).iter().any(|state| state == "FAILED");
     let mut report = Report::new(columns).with_alarm(is_failed);
     rows.for_each(|row| report.push(row));
-    Outcome::Found(report)
+    report
 }
 
 fn items(list: &Value) -> &[Value] {

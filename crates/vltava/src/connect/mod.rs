@@ -1,10 +1,10 @@
 //! Connect's commands: the two kinds of worker, and a client of their REST API.
 
+mod capture;
 pub mod distributed;
 mod manage;
 mod process;
 mod rest_client;
-mod snapshot;
 mod standalone;
 
 use std::io::Read as _;
