@@ -1,4 +1,4 @@
-//! The clients against a mock with the versions of Kafka 2.8. `tests/mirror/test_old_kafka.py` uses real releases.
+//! The clients against a mock with the versions of Kafka 2.8. `tests/cli/test_old_kafka.py` uses real releases.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
