@@ -14,12 +14,12 @@ import pytest
 from confluent_kafka import Consumer, ShareConsumer, TopicCollection
 from confluent_kafka.admin import AdminClient
 from mirroring import TIMEOUT, commit, committed, producer, purge, run
-from sources import jars
+from sources import ZooKeeperCluster, jars
 
 from harness import doctor
 from harness.commands import run_vltava
-from harness.kafka import KafkaCluster
-from harness.processes import binary, wait_for
+from harness.kafka import QUICK_START_JVM, KafkaCluster, KafkaNode
+from harness.processes import Cluster, binary, wait_for
 from harness.sasl import MODULES
 from harness.secure import AUTHORIZER
 from harness.startup import refusal
@@ -60,9 +60,9 @@ def values(cluster, topic):
     return [(it.offset(), it.key(), it.value()) for it in consume(cluster, topic)]
 
 
-def state(cluster):
+def state(cluster, has_scram=True):
     """What must survive, as Vltava's commands see it."""
-    lines = ["acls list", "quotas list", "users list", "configs describe topic table"]
+    lines = ["acls list", "quotas list", "configs describe topic table", *["users list"] * has_scram]
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
     partitions = {topic: cluster.topic(topic)[0]["replicas"] for topic in TOPICS}
     topic_ids = [str(it.result(TIMEOUT).topic_id) for it in admin.describe_topics(TopicCollection(TOPICS)).values()]
@@ -74,7 +74,7 @@ def state(cluster):
     return identity, partitions, rows, values(cluster, "orders"), values(cluster, "ledger"), table
 
 
-def fill(kafka):
+def fill(kafka, has_scram=True):
     """Returns a producer with an open transaction."""
     create_topic(kafka, "orders", segment_ms="300")
     create_topic(kafka, "ledger", segment_ms="300", segment_bytes=str(1 << 20), preallocate="true")
@@ -96,8 +96,9 @@ def fill(kafka):
     run(kafka, "acls allow alice read --topic orders --topic gone")
     run(kafka, "acls delete --principal alice --topic gone")
     run(kafka, "quotas set --user alice consumer_byte_rate=1000000")
-    run_vltava("users", "set", "alice", "-b", kafka.bootstrap, input="secret")
-    wait_for("the user", lambda: "alice" in run(kafka, "users list").stdout, TIMEOUT)
+    if has_scram:
+        run_vltava("users", "set", "alice", "-b", kafka.bootstrap, input="secret")
+        wait_for("the user", lambda: "alice" in run(kafka, "users list").stdout, TIMEOUT)
     transactions.begin_transaction()
     deliver(transactions, "ledger", [{"value": b"open"}])
     return transactions
@@ -196,6 +197,128 @@ def test_a_cluster_is_taken_over_and_given_back(new_kafka, take_over, release, e
             run_vltava("log", "verify", directory)
         (ledger,) = [log for directory in kept for log in directory.glob("ledger-0")]
         assert '"value":"later"' in run_vltava("set-aside", "export", ledger).stdout
+
+
+def check_round_trip(kafka, vltava, before, transactions, has_scram=True):
+    """Imports a stopped cluster that `fill` has written to, and gives it back twice."""
+    originals = checksums(kafka)
+    vltava.start().wait_in_sync(*TOPICS)
+    assert state(vltava, has_scram) == before
+    deliver(transactions, "ledger", [{"value": b"later"}])
+    transactions.commit_transaction(TIMEOUT)
+    wait_for("the commit", lambda: [it[2] for it in values(vltava, "ledger")] == [b"1", b"3", b"5", b"open", b"later"])
+    vltava.stop()
+    for node in vltava.nodes:
+        assert not re.findall(".*(?:ERROR|rebuilding transaction|set aside|corrupt(?!=0)).*", node.log_text())
+    said = "".join(import_kafka(node, "--revert") for node in vltava.nodes)
+    assert checksums(kafka) == originals
+    vltava.start().wait_in_sync(*TOPICS)
+    vltava.stop()
+    for node in vltava.nodes:
+        import_kafka(node, "--revert")
+    kafka.start().wait_in_sync(*TOPICS)
+    assert state(kafka, has_scram) == before
+    kept = [Path(it, "ledger-0") for it in re.findall(r"is kept in (\S+)\. ", said)]
+    exported = [run_vltava("set-aside", "export", it).stdout for it in kept if it.exists()]
+    assert len(exported) == len(kafka.brokers) and all('"value":"later"' in it for it in exported)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("release", "formatted_as", "end", "brokers"), [
+    ("3.3", None, "stopped", 1),
+    ("3.3", "3.2.3", "stopped", 1),
+    ("3.4", None, "killed", 1),
+    ("3.5", None, "stopped", 3),
+    ("3.6", None, "stopped", 1),
+    ("3.7", None, "killed", 1),
+    ("3.8", None, "stopped", 1),
+    ("4.4", "3.3", "stopped", 1),
+])  # fmt: skip
+def test_an_older_release_or_metadata_version_is_taken_over(new_kafka, take_over, release, formatted_as, end, brokers):
+    """An upgrade of Kafka keeps the `metadata.version`. A cluster that 3.2 has formed has no record of it."""
+    kafka = new_kafka(formatted_as or release, brokers, metadata_log_max_record_bytes_between_snapshots="1000")
+    if formatted_as:
+        create_topic(kafka.start(), "early")
+        kafka.stop()
+        kafka.brokers[0].jars = jars(release)
+    has_scram = (formatted_as or release) >= "3.5"
+    transactions = fill(kafka.start(), has_scram)
+    before = state(kafka, has_scram)
+    if end == "killed":
+        checkpoint = kafka.brokers[0].data / "log-start-offset-checkpoint"
+        wait_for("the checkpoint", lambda: "orders 0 7" in checkpoint.read_text(), TIMEOUT)
+        kafka.destroy()
+    kafka.stop()
+    vltava = take_over(kafka)
+    assert ("not stopped cleanly" in import_kafka(vltava.brokers[0], "--dry-run")) == (end == "killed")
+    check_round_trip(kafka, vltava, before, transactions, has_scram)
+
+
+@pytest.mark.long
+def test_a_missing_log_directory_is_noticed_without_directory_ids(new_kafka, take_over, tmp_path):
+    kafka = new_kafka("3.5")
+    spread(kafka)
+    run(kafka.start(), "topics create orders --partitions 4")
+    kafka.stop()
+    vltava = take_over(kafka)
+    (node,) = vltava.brokers
+    second = directories(node)[1]
+    second.rename(tmp_path / "unmounted")
+    assert "log.dirs lacks 2 of this broker's partitions" in refusal(node)
+    (tmp_path / "unmounted").rename(second)
+    vltava.start().wait_in_sync("orders")
+    ids = [re.findall("directory.id=(.*)", (it / "meta.properties").read_text())[0] for it in directories(node)]
+    assert len(set(ids)) == 3
+
+
+@pytest.mark.long
+def test_a_cluster_from_zookeeper_is_taken_over_once_its_migration_is_final(new_cluster, take_over, tmp_path):
+    kafka = new_cluster(1, ZooKeeperCluster,
+                        **SETTINGS | {"authorizer_class_name": "kafka.security.authorizer.AclAuthorizer"})
+    (broker,) = kafka.brokers
+    transactions = fill(kafka.start())
+    create_topic(kafka, "mixed")
+    for version in ["2.8", "0.10.2", "2.8"]:
+        run(kafka, f"configs set topic mixed message.format.version={version}")
+        # The broker applies the config when it starts, at the latest.
+        broker.stop()
+        produce(kafka.start(), "mixed", [{"value": b"x"}], enable_idempotence=False)
+    broker.stop()
+    for node in [take_over(kafka).brokers[0], take_over(kafka, vltava_import_kafka="false").brokers[0]]:
+        assert re.search("with ZooKeeper.*vltava mirror.*docs/start/migration.md", refusal(node))
+
+    (like,) = Cluster(tmp_path / "kraft", 1, separate_controller=True, **SETTINGS).controllers
+    controller = KafkaNode(like, QUICK_START_JVM, jars("3.9"))
+    controller.cluster_id = re.findall("cluster.id=(.*)", (broker.data / "meta.properties").read_text())[0]
+    migration = {"zookeeper.metadata.migration.enable": "true", "inter.broker.listener.name": "PLAINTEXT",
+                 "zookeeper.connect": broker.settings["zookeeper.connect"]}
+    controller.settings |= migration
+    quorum = {name: like.settings[name] for name in ["controller.quorum.voters", "controller.listener.names"]}
+    broker.settings |= migration | quorum
+    broker.jars, kafka.controllers = jars("3.9"), [controller]
+    kafka.start()
+    metadata_log = controller.data / "__cluster_metadata-0" / f"{0:020}.log"
+    wait_for("the migration", lambda: b"consumer_byte_rate" in metadata_log.read_bytes(), 2 * TIMEOUT, 0.5)
+    broker.stop()
+    assert "finalize that migration" in refusal(take_over(kafka).brokers[0])
+
+    del broker.settings["zookeeper.connect"], broker.settings["zookeeper.metadata.migration.enable"]
+    broker.settings |= {"process.roles": "broker", "node.id": broker.settings.pop("broker.id"),
+                        "authorizer.class.name": AUTHORIZER}
+    kafka.start()
+    controller.stop()
+    assert "still migrating from ZooKeeper" in import_kafka(take_over(kafka).controllers[0], "--dry-run", 1)
+    del controller.settings["zookeeper.connect"], controller.settings["zookeeper.metadata.migration.enable"]
+    kafka.start()
+    assert re.search("mixed-0.* format 0 or 1", import_kafka(take_over(kafka).brokers[0], "--dry-run", 1))
+    admin = AdminClient({"bootstrap.servers": kafka.bootstrap})
+    admin.delete_topics(["mixed"])["mixed"].result(TIMEOUT)
+    wait_for("the deletion", lambda: not (broker.data / "mixed-0").exists(), TIMEOUT)
+    before = state(kafka)
+    for node in [broker, controller]:
+        node.stop()
+    assert "version=0" in (broker.data / "meta.properties").read_text()
+    check_round_trip(kafka, take_over(kafka), before, transactions)
 
 
 @pytest.mark.long
@@ -338,11 +461,6 @@ def test_only_a_node_that_logs_in_can_report_to_the_voters(new_kafka, take_over)
         stranger.kill()
     assert "node 1 has not reported" in controller.log_text() and checksums(kafka) == originals
     assert values(vltava.start(), "orders") == [(0, None, b"x")]
-
-
-def test_a_single_node_without_kafkas_directory_does_not_start_empty(new_cluster):
-    (node,) = new_cluster(1, vltava_import_kafka="true").brokers
-    assert "Kafka has not used" in refusal(node)
 
 
 @pytest.mark.long
@@ -559,8 +677,7 @@ def test_what_cannot_be_imported_is_refused_without_a_change(new_kafka, take_ove
         "interrupted compaction": (log / f"{0:020}.log.swap").touch,
         "unfinished move": (first / f"orders-0.{7:032x}-future").mkdir,
         "no topic id": (log / "partition.metadata").unlink,
-        "uses ZooKeeper": lambda: (first / "meta.properties").write_text("#\nversion=0\nbroker.id=1\n"),
-        "directory.id is missing": lambda: (first / "meta.properties").write_text("#\nversion=1\nnode.id=1\n"),
+        "cluster.id is missing": lambda: (first / "meta.properties").write_text("#\nversion=1\nnode.id=1\n"),
         "not among log.dirs": lambda: shutil.rmtree(second),
         "metadata log is damaged": lambda: change(metadata_log, 70, 255),
     }
