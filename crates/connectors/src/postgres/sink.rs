@@ -420,7 +420,7 @@ impl Session {
                 key.column
             );
         }
-        let mut gap = plan.unfilled_columns(is_missing);
+        let mut gap = plan.unfilled_columns(&changes, is_missing);
         // A user who may not read the table gets the gap.
         let (connection, any_row) = (&self.connection, format!("SELECT FROM {} LIMIT 1", plan.table));
         if gap.is_some() && matches!(connection.alone(connection.client.execute_typed(&any_row, &[])).await, Ok(0)) {

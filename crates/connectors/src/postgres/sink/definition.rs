@@ -38,11 +38,13 @@ impl Plan<'_> {
         format!("ALTER TABLE {} {}", self.table, changes.iter().map(clause).collect::<Vec<_>>().join(", "))
     }
 
-    /// The gap that new columns leave in a table with rows, if the source's rows must or may have values in them. A
-    /// schema's default cannot fill it: it may have been set after the column was added, and it is zero for an expression.
-    pub(crate) fn unfilled_columns(&self, is_missing: impl Fn(&str) -> bool) -> Option<String> {
-        let is_filled =
-            |cell: &&Cell<'_>| cell.is_captured && cell.schema.is_some_and(|it| it.default.is_some() || !it.optional);
+    /// The gap that new columns leave in a table with rows. A schema's default cannot fill it: it may have been set after
+    /// the column was added, and it is zero for an expression.
+    pub(crate) fn unfilled_columns(&self, changes: &[Change], is_missing: impl Fn(&str) -> bool) -> Option<String> {
+        // A required column that replaces another may be renamed. Any other has usually been filled by updates.
+        let may_be_renamed = changes.iter().any(|change| matches!(change, Change::Relax { .. }));
+        let has_values = |schema: &Schema| schema.default.is_some() || (may_be_renamed && !schema.optional);
+        let is_filled = |cell: &&Cell<'_>| cell.is_captured && cell.schema.is_some_and(has_values);
         let names = self.cells.iter().filter(is_filled).map(|cell| cell.column.as_str());
         let names: Vec<_> = names.filter(|name| is_missing(name)).collect();
         (!names.is_empty()).then(|| {
