@@ -66,7 +66,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
             let probe = Probe::new(&mut admin, "list groups").await?;
             let groups = probe.watch(admin.list_groups(&[], &[])).await?;
             let readers = match common.time_for("lag", &admin) {
-                Some(limit) => Some(readers(&mut admin, None, limit, console).await?),
+                Some(limit) => Some(readers(&mut admin, None, limit, console).await?.0),
                 None => None,
             };
             common.show(&list(&groups, readers.as_ref()), console)
@@ -144,19 +144,19 @@ pub(super) async fn explain(admin: &mut Admin, group: &str, common: &Common, con
     Ok(())
 }
 
-/// The groups with offsets, in `topic` or anywhere. Warns of what is missing.
+/// The groups with offsets, in `topic` or anywhere, and whether they are complete. Warns of what is missing.
 pub(super) async fn readers(
     admin: &mut Admin,
     topic: Option<&str>,
     limit: Duration,
     console: &mut Console<'_>,
-) -> anyhow::Result<BTreeMap<String, Reader>> {
+) -> anyhow::Result<(BTreeMap<String, Reader>, bool)> {
     let (groups, gaps) = match Box::pin(overview::lags(admin, topic, limit)).await {
         Ok(overview) => (overview.groups, overview.gaps),
         Err(error) => (BTreeMap::new(), vec![format!("no offsets of groups: {error}")]),
     };
     gaps.iter().try_for_each(|gap| console.complain(format_args!("warning: {gap}")))?;
-    Ok(groups)
+    Ok((groups, gaps.is_empty()))
 }
 
 fn list(groups: &[ListedGroup], readers: Option<&BTreeMap<String, Reader>>) -> Report {

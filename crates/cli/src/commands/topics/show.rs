@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::anyhow;
 use clap::Args;
 use serde_json::{Value, json};
 use vltava_admin::failures::together;
@@ -39,7 +40,9 @@ pub async fn run(Arguments { topic, common }: Arguments, console: &mut Console<'
     };
     let sizes = Sizes::on_leaders(&admin, &found, admin.time_left() / 4, true, console).await?;
     let limit = admin.time_left() / 2;
-    let readers = readers_report(&readers(&mut admin, Some(&topic), limit, console).await?);
+    let (readers, has_all_readers) = readers(&mut admin, Some(&topic), limit, console).await?;
+    let readers = readers_report(&readers);
+    let readers_outcome = if has_all_readers { Ok(()) } else { Err(anyhow!("the readers of {topic} are incomplete")) };
     let (offsets, offsets_outcome) = match offsets(&mut admin, &found).await {
         Ok(offsets) => (offsets, Ok(())),
         Err(error) => (Default::default(), Err(error)),
@@ -53,12 +56,14 @@ pub async fn run(Arguments { topic, common }: Arguments, console: &mut Console<'
         Format::Table => {
             console.line(format_args!("topic: {topic}"))?;
             console.line(format_args!("size: {}", size.as_u64().map_or_else(|| "unknown".to_owned(), units::size)))?;
-            for (name, report) in SECTIONS.into_iter().zip(&reports) {
-                let table = report.show(Format::Table, console.colours);
-                console.text(format!(
-                    "\n{name}:{}",
-                    if report.is_empty() { " none\n".to_owned() } else { format!("\n{table}") }
-                ))?;
+            let complete = [configs_outcome.is_ok(), true, has_all_readers];
+            for ((name, report), is_complete) in SECTIONS.into_iter().zip(&reports).zip(complete) {
+                let content = match (report.is_empty(), is_complete) {
+                    (true, true) => " none\n".to_owned(),
+                    (true, false) => " unknown\n".to_owned(),
+                    (false, _) => format!("\n{}", report.show(Format::Table, console.colours)),
+                };
+                console.text(format!("\n{name}:{content}"))?;
             }
         }
         Format::Json => console.line(serde_json::to_string_pretty(&Value::from_iter(fields))?)?,
@@ -68,7 +73,7 @@ pub async fn run(Arguments { topic, common }: Arguments, console: &mut Console<'
             }
         }
     }
-    together([configs_outcome, offsets_outcome, failures.finish()])
+    together([configs_outcome, offsets_outcome, readers_outcome, failures.finish()])
 }
 
 /// The log start offsets and the high watermarks. Waiting for a partition without a leader would use up the timeout.
