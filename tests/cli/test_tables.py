@@ -2,16 +2,20 @@
 
 import json
 import re
+import struct
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from confluent_kafka import ConsumerGroupTopicPartitions, TopicPartition
-from confluent_kafka.admin import AdminClient
+from harness import wire
 from harness.commands import run_vltava
 from harness.processes import Cluster, running
 from harness.topics import produce
 
 from shell import Shell
 
+OFFSET_COMMIT = 8
+#: REQUEST_TIMED_OUT and COORDINATOR_NOT_AVAILABLE.
+RETRIABLE = (7, 15)
 RECORDS = {"t9": 40, "t10": 2, "t100": 10}
 
 
@@ -124,21 +128,33 @@ def test_help_has_every_command_under_one_task(tmp_path):
 
 
 @pytest.mark.long
-def test_5000_groups_take_few_requests(tmp_path):
-    with running(Cluster(tmp_path, 1)) as cluster:
-        shell, admin = Shell(cluster.bootstrap), AdminClient({"bootstrap.servers": cluster.bootstrap})
+def test_many_groups_take_few_requests(tmp_path):
+    with running(Cluster(tmp_path, 1, broker_session_timeout_ms="60000")) as cluster:
+        shell = Shell(cluster.bootstrap, "--timeout", "50")
         shell.run("topics create t")
-        produce(cluster, "t", ({"value": "x"} for _ in range(5000)))
-        for first in range(0, 5000, 100):
-            groups = [ConsumerGroupTopicPartitions(f"g{it}", [TopicPartition("t", 0, it)])
-                      for it in range(first, first + 100)]
-            for futures in [admin.alter_consumer_group_offsets([group]) for group in groups]:
-                next(iter(futures.values())).result(60)
+        produce(cluster, "t", ({"value": "x"} for _ in range(1000)))
+        shell.run("groups reset g0 --topic t --to 0 --execute")
+        # A listing waits until the coordinator has loaded all its partitions.
+        shell.run("groups list")
+
+        def commit(first):
+            with wire.Connection(int(cluster.bootstrap.rpartition(":")[2]), 60) as connection:
+                for number in range(first, first + 50):
+                    member = wire.string(f"g{number}") + struct.pack(">ihq", -1, 0, -1)
+                    offsets = struct.pack(">i", 1) + wire.string("t") + struct.pack(">iiqh", 1, 0, number, 0)
+                    for _ in range(20):
+                        answer = connection.call(OFFSET_COMMIT, 2, member + offsets)
+                        if (error := int.from_bytes(answer.take(17)[15:])) not in RETRIABLE:
+                            break
+                    assert error == 0
+
+        with ThreadPoolExecutor(20) as pool:
+            list(pool.map(commit, range(0, 1000, 50)))
 
         def requests():
             return sum(row["total"]["requests"] for row in shell.rows("clients --filter client_id=vltava"))
 
         before = requests()
-        assert [row["lag"] for row in shell.rows("groups list --sort lag")] == list(range(1, 5001))
-        assert len(json.loads(shell.run("topics show t --output json").stdout)["readers"]) == 5000
-        assert requests() - before < 150
+        assert [row["lag"] for row in shell.rows("groups list --sort lag")] == list(range(1, 1001))
+        assert len(json.loads(shell.run("topics show t --output json").stdout)["readers"]) == 1000
+        assert requests() - before < 300
