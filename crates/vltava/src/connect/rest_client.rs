@@ -8,6 +8,8 @@ use base64::prelude::BASE64_STANDARD;
 use hyper::body::Bytes;
 use hyper::{Method, Request, Uri, header};
 use serde_json::Value;
+use vltava_admin::units::Unit;
+use vltava_cli::commands::quantity;
 use vltava_security::http_client::HttpClient;
 
 const MAX_RESPONSE_BYTES: usize = 64 * 1024 * 1024;
@@ -22,6 +24,7 @@ pub struct RestClient {
     user: Option<String>,
     /// Give up after this many seconds.
     #[arg(long, global = true, default_value_t = 90, value_name = "SECONDS")]
+    #[arg(value_parser = quantity::<u64>(Unit::SECONDS, 0))]
     timeout: u64,
 }
 
