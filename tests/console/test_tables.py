@@ -3,10 +3,10 @@
 import json
 
 import pytest
+from confluent_kafka.admin import AdminClient, NewTopic
 from playwright.sync_api import expect
 
 from console.pages import click, commit, request, row, visit
-from harness.commands import vltava
 from harness.topics import create_topic, produce
 
 
@@ -17,7 +17,9 @@ def names(page):
 def test_the_biggest_topic_and_the_slowest_group_are_found_beyond_the_first_page(page, new_cluster, tmp_path):
     cluster = new_cluster().start()
     topics = [f"topic-{index}" for index in range(55)]
-    vltava(cluster, "topics", "create", *topics, "--partitions", "1")
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+    for created in admin.create_topics([NewTopic(topic, 1, 1) for topic in topics], operation_timeout=60).values():
+        created.result(120)
     # As text, 9 would be the largest. By name, these topics are on the second page.
     for topic, count in [("topic-8", 9), ("topic-9", 1100)]:
         produce(cluster, topic, [{"value": "x" * 10}] * count)
