@@ -274,7 +274,7 @@ mod tests {
             ("boolean", long(2), "widen to text"),
             ("uuid", text("a"), "widen to text"),
             ("json", text("a"), "widen to text"),
-            ("timestamp with time zone", text("2026-01-01T00:00:00Z"), "write 2026-01-01 00:00:00+00"),
+            ("timestamp with time zone", text("2026-01-01T00:00:00Z"), "write 2026-01-01T00:00:00+00"),
         ] {
             for origin in [Origin::Marked, Origin::Plain] {
                 assert_eq!(check(origin, CAPTURED, sql_type, "v", field.clone()), expected, "{sql_type}, {field:?}");
@@ -340,7 +340,7 @@ mod tests {
     #[test]
     fn a_text_column_gets_the_meaning_of_a_logical_type() {
         let written = |field| check(Origin::Foreign, CAPTURED, "text", "v", field);
-        assert_eq!(written(timestamp(1)), "write 1970-01-01 00:00:00.000001");
+        assert_eq!(written(timestamp(1)), "write 1970-01-01T00:00:00.000001");
         assert_eq!(written((Schema::logical(Type::Int32, "io.debezium.time.Date"), Value::Int(1))), "write 1970-01-02");
         let decimal = Value::object([("scale".into(), Value::Int(1)), ("value".into(), Value::Bytes(vec![15].into()))]);
         let schema = Schema::logical(Type::Struct(Vec::new()), "io.debezium.data.VariableScaleDecimal");
