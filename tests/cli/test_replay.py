@@ -104,7 +104,8 @@ def test_purge_previews_and_then_deletes_only_what_was_chosen(shell, bootstrap, 
         lines = shell.run(f"kafka-get-offsets --topic {topic} --time earliest").stdout.split()
         return [int(line.split(":")[-1]) for line in lines]
 
-    assert [(row["new_start_offset"], row["deleted"], row["left"]) for row in shell.rows(f"purge {topic}")] == [(10, 10, 0)] * 2
+    preview = shell.rows(f"purge {topic}")
+    assert [(row["new_start_offset"], row["deleted"], row["left"]) for row in preview] == [(10, 10, 0)] * 2
     for options, cause in [("--before 11", "between 0 and 10"), ("-p 2", "partitions 0 to 1, not 2"),
                            ("--before +1", "no sign"), ("--before -1", "expected")]:
         done = shell.run(f"purge {topic} {options} --execute", code=None)

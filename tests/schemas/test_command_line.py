@@ -77,7 +77,7 @@ def test_records_are_encoded_decoded_and_searched(cluster, tmp_path, extension):
     assert "--raw" in failure(cluster, *replay, lines=decoded)
     success(cluster, *replay, lines=raw)
     success(cluster, *replay, "--key-schema", f"{topic}-key", "--schema", f"{topic}-value", lines=decoded)
-    original, copy = ([(each.key(), each.value()) for each in topics.read(cluster, name)] for name in (topic, replay[1]))
+    original, copy = ([(it.key(), it.value()) for it in topics.read(cluster, name)] for name in (topic, replay[1]))
     assert copy == original * 2
 
 
