@@ -19,10 +19,11 @@ test("the single registry URL survives a kill", () =>
         agent: new Agent(cluster.clientConfig.ssl),
       });
     const writer = connect();
-    const { id } = await writer.register({ type: "AVRO", schema: '{"type":"string"}' }, { subject: "orders-value" });
-    const encoded = await writer.encode(id, "order");
+    const order = { type: "record", namespace: "shop", name: "Order", fields: [{ name: "item", type: "string" }] };
+    const { id } = await writer.register({ type: "AVRO", schema: JSON.stringify(order) }, { subject: "orders-value" });
+    const encoded = await writer.encode(id, { item: "tea" });
     await cluster.brokers[0].kill();
-    assert.equal(await connect().decode(encoded), "order");
+    assert.equal((await connect().decode(encoded)).item, "tea");
   }));
 
 test("the next test gets the recovered cluster", () =>
