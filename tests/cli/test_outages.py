@@ -30,7 +30,7 @@ DESCRIBE_QUORUM = 55
 #: The command lines of the commands that need arguments. Any other command runs without.
 ARGUMENTS = {
     "topics create": ["new other"], "topics grow": ["t --partitions 9"], "topics delete": ["doomed other"],
-    "topics show": ["t"],
+    "topics show": ["t"], "topics set-replication-factor": ["t 3"],
     "produce": ["t x", "t", "t x --transactional-id id", "absent x"],
     "consume": ["t", "t --follow", "t --group reader", "t --queue q"],
     "purge": ["t --execute"],
