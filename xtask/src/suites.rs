@@ -93,7 +93,7 @@ const SUITES: &[Suite] = &[
     tests(Long, "long-cluster", "More faults on real broker processes", runners::cluster),
     tests(Long, "long-cli", "More of the command line", runners::cli),
     tests(Long, "long-packages", "More clusters, and the Java and Go packages", runners::packages),
-    tests(Long, "long-readme", "The page on three hosts, in namespaces. Needs root", runners::readme),
+    tests(Long, "long-readme", "The pages on connecting and on three hosts. Needs root", runners::readme),
     tests(Long, "long-deploy", "Brokers with the Helm chart's settings", |selection| {
         run(&mut runners::deploy(selection)?)
     }),
