@@ -168,8 +168,10 @@ async fn quorum(admin: &mut Admin, wait: Duration, facts: &mut Facts) {
     };
     let response = match described.unwrap_or(Err(ClientError::TimedOut.into())) {
         Ok(response) => response,
-        // Kafka with ZooKeeper has no quorum to check.
-        Err(error) if error.is_unsupported() => return,
+        Err(error) if error.is_unsupported() => {
+            facts.quorum = Quorum::Absent;
+            return;
+        }
         Err(error) => return facts.add_gap(Check::Quorum, "", cause(error, DESCRIBE_CLUSTER)),
     };
     let Some(quorum) = response.topics.first().and_then(|topic| topic.partitions.first()) else {

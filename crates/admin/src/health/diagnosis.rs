@@ -70,7 +70,7 @@ pub fn diagnose(facts: &Facts) -> Vec<Finding> {
 /// Without a quorum the metadata is stale, and healthy partitions look offline. Advice that rests on it could lose data.
 fn defer_to_quorum(finding: &mut Finding, quorum: &Quorum) {
     let restore = match quorum {
-        Quorum::Available(_) => return,
+        Quorum::Available(_) | Quorum::Absent => return,
         Quorum::Lost => "Restore the quorum first, and run the doctor again: this may be stale.",
         Quorum::Unknown => {
             "The quorum could not be checked, so this may be stale. Restore the quorum first, or fix what prevents its \

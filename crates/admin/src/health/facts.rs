@@ -112,6 +112,8 @@ pub enum Cause {
 pub enum Quorum {
     #[default]
     Unknown,
+    /// Kafka with ZooKeeper has none.
+    Absent,
     Lost,
     Available(Vec<Voter>),
 }

@@ -48,7 +48,7 @@ pub fn checklist(facts: &Facts) -> Vec<Item> {
     if facts.connection_failure.is_some() {
         return vec![];
     }
-    let is_current = matches!(facts.quorum, Quorum::Available(_)) && !facts.brokers.is_empty();
+    let is_current = matches!(facts.quorum, Quorum::Available(_) | Quorum::Absent) && !facts.brokers.is_empty();
     let items = rules.into_iter().flat_map(|(check, rule)| {
         let items = if is_current { rule(facts) } else { vec![Item::unchecked("the cluster")] };
         items.into_iter().map(move |item| Item { check, ..item })

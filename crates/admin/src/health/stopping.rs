@@ -40,17 +40,19 @@ pub enum StopError {
 impl StopImpact {
     pub fn of(facts: &Facts, nodes: &BTreeSet<i32>) -> Result<Self, StopError> {
         let mut harms = vec![];
-        match &facts.quorum {
+        let voters: Option<&[Voter]> = match &facts.quorum {
             Quorum::Lost => return Err(StopError::QuorumLost),
-            Quorum::Unknown => {}
-            Quorum::Available(voters) => {
-                let is_known = |id: &i32| facts.brokers.contains_key(id) || voters.iter().any(|voter| voter.id == *id);
-                let unknown = Vec::from_iter(nodes.iter().copied().filter(|id| !is_known(id)));
-                if !unknown.is_empty() && !facts.brokers.is_empty() {
-                    return Err(StopError::UnknownNodes(unknown));
-                }
-                harms.extend(quorum_harm(voters, nodes, facts));
+            Quorum::Unknown => None,
+            Quorum::Absent => Some(&[]),
+            Quorum::Available(voters) => Some(voters),
+        };
+        if let Some(voters) = voters {
+            let is_known = |id: &i32| facts.brokers.contains_key(id) || voters.iter().any(|voter| voter.id == *id);
+            let unknown = Vec::from_iter(nodes.iter().copied().filter(|id| !is_known(id)));
+            if !unknown.is_empty() && !facts.brokers.is_empty() {
+                return Err(StopError::UnknownNodes(unknown));
             }
+            harms.extend(quorum_harm(voters, nodes, facts));
         }
         let mut affected: BTreeMap<(Effect, &String), Vec<i32>> = BTreeMap::new();
         for ((topic, index), state) in &facts.partitions {
@@ -228,6 +230,8 @@ mod tests {
     fn what_is_unknown_is_never_a_yes() {
         let mut facts = cluster(&[1]);
         assert_eq!(answer(&facts, &[8, 2, 9]), "the cluster has no broker or voter with the id 8, 9");
+        facts.quorum = Quorum::Absent;
+        assert_eq!(answer(&facts, &[9]), "the cluster has no broker or voter with the id 9");
         facts.quorum = Quorum::Unknown;
         facts.add_gap(Check::Quorum, "", Cause::Denied("Describe on the cluster"));
         facts.add_gap(Check::Throttles, "", Cause::TimedOut);

@@ -32,7 +32,7 @@ const NEW_VOTER: &str = "with the controller role and a controller listener";
 
 pub fn quorum(facts: &Facts) -> Vec<Finding> {
     let voters = match &facts.quorum {
-        Quorum::Unknown => return vec![],
+        Quorum::Unknown | Quorum::Absent => return vec![],
         Quorum::Lost => {
             let problem = "the metadata quorum is lost: no leader can be elected, and no topic or ISR can change";
             let fix = "Start the stopped voters on their own data with `vltava serve FILE`, until a majority runs. If they \

@@ -419,6 +419,20 @@ fn nothing_destructive_is_advised_without_a_quorum() {
 }
 
 #[test]
+fn a_cluster_with_zookeeper_gets_the_usual_advice() {
+    let advice = |quorum| {
+        let found = findings(|facts| {
+            facts.quorum = quorum;
+            partition(facts).isr = vec![1, 2];
+        });
+        Vec::from_iter(found.into_iter().map(|finding| (finding.fix, finding.command)))
+    };
+    let usual = advice(Quorum::Available(voters(3)));
+    assert!(!usual.is_empty());
+    assert_eq!(advice(Quorum::Absent), usual);
+}
+
+#[test]
 fn a_silent_broker_has_probably_stopped() {
     for is_silent in [true, false] {
         let found = findings(|facts| {

@@ -16,7 +16,7 @@ pub fn items(facts: &Facts) -> Vec<Item> {
     let voters = if let Quorum::Available(voters) = &facts.quorum { voters.len() } else { 0 };
     let size = format!("brokers: {}, voters: {voters}", facts.brokers.len());
     // The other advice needs three brokers.
-    if facts.brokers.len() < REPLICAS || voters < REPLICAS {
+    if facts.brokers.len() < REPLICAS || (voters < REPLICAS && !matches!(facts.quorum, Quorum::Absent)) {
         return vec![Item::warning(
             format!("the cluster needs three brokers and three voters to outlast the loss of a node ({size})"),
             "Add nodes, and run the doctor again; see docs/operate/quorum.md#changing-the-voters.",
