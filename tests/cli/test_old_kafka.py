@@ -57,6 +57,7 @@ WORKING = [
 
 #: Command lines, each with the feature that it names and the releases that lack it.
 REFUSED = [
+    ("queues create q --topic t", "queues (share groups), which need Kafka 4.2", {"2.8", "3.5"}),
     ("consume t --queue q", "queues (share groups), which need Kafka 4.2", {"2.8", "3.5"}),
     ("kafka-console-share-consumer --topic t", "queues (share groups), which need Kafka 4.2", {"2.8", "3.5"}),
     ("kafka-console-consumer --topic t --command-property group.protocol=consumer", "needs Kafka 4.0", {"2.8", "3.5"}),
@@ -105,6 +106,11 @@ def test_commands_name_the_missing_feature(kafka, release):
     for line, feature, releases in REFUSED:
         done = run(kafka, line, None)
         assert feature in done.stdout + done.stderr if release in releases else done.returncode == 0, done
+
+
+def test_the_doctor_does_not_ask_for_a_quorum(kafka):
+    assert "Restore the quorum" not in run(kafka, "doctor", None).stdout
+    assert "not checked for the cluster" not in run(kafka, "doctor --production", None).stdout
 
 
 @pytest.mark.parametrize("kind", [Worker, DistributedWorker])

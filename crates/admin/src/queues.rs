@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use anyhow::{bail, ensure};
 use vltava_client::admin::{ShareOffsets, ShareProblem};
 use vltava_client::{Admin, AdminError, ApiError};
+use vltava_protocol::messages::ShareGroupDescribeRequest;
 use vltava_types::ErrorCode;
 
 use crate::failures::{cannot, some_of};
@@ -17,6 +18,8 @@ use crate::progress::OffsetKind;
 use crate::reset::{self, Target};
 use crate::{Notices, lookup};
 pub use settings::{Settings, settings};
+
+pub(crate) const SHARE_GROUP_DESCRIBE_VERSION: i16 = 1;
 
 /// Fails unless the share group exists.
 pub async fn offsets(admin: &mut Admin, name: &str) -> anyhow::Result<ShareOffsets> {
@@ -58,12 +61,22 @@ pub async fn create(
         Some(kind) => bail!("{name} is the id of a {kind} group; choose another name"),
         None => {}
     }
+    check_support(admin).await.map_err(cannot(format!("create {name}")))?;
     let partitions = lookup::partitions(admin, topics).await?;
     let plan = reset::plan_partitions(admin, name, partitions, Target::Place(from), &BTreeMap::new(), notices).await?;
     let settings = settings.for_new_queue(name, from);
     settings.warn_of_inherited(admin, name, notices).await?;
     settings.apply(admin, name, topics, notices).await?;
     reset::apply(admin, name, OffsetKind::Share, &reset::new_offsets(&plan)).await
+}
+
+/// A broker without queues would call the requests for their configs malformed. Later requests report other failures.
+async fn check_support(admin: &mut Admin) -> Result<(), AdminError> {
+    let (limit, request) = (admin.time_left(), ShareGroupDescribeRequest::default());
+    match tokio::time::timeout(limit, admin.client().call_any(SHARE_GROUP_DESCRIBE_VERSION, &request)).await {
+        Ok(Err(error)) if error.is_unsupported() => Err(error.into()),
+        _ => Ok(()),
+    }
 }
 
 pub async fn configure(

@@ -14,9 +14,9 @@ use vltava_protocol::messages::{ListGroupsRequest, ShareGroupDescribeRequest};
 use super::Kind;
 use crate::lag::{Lags, RecordTimes};
 use crate::progress::{self, GROUPS_PER_REQUEST, Offsets, Progress};
+use crate::queues::SHARE_GROUP_DESCRIBE_VERSION;
 
 const LIST_GROUPS_VERSION: i16 = 5;
-const SHARE_GROUP_DESCRIBE_VERSION: i16 = 1;
 
 #[non_exhaustive]
 pub struct Overview {
