@@ -379,6 +379,11 @@ impl Machine {
         let revision = self.ledger.revision;
         self.ledger.on_description(table, name, shape, columns, commit);
         if shape.is_some() {
+            // This snapshot lacks the table, but the next may have it, as after a restore that undoes its drop.
+            let is_streamed = self.unread().is_some_and(|(it, at)| at.table <= table && !it.concerns(table, true));
+            if let Some(cursor) = self.ledger.offset.cursor.as_mut().filter(|it| it.is_exact && is_streamed) {
+                self.ledger.revision += u64::from(cursor.streamed.insert(table));
+            }
             // The next run must know which topics have records, whatever its settings are.
             self.reported.needs_commit |= self.ledger.revision != revision;
             self.schedule.due_ms = self.schedule.earliest_ms;
