@@ -139,6 +139,15 @@ def test_a_public_compose_file_is_taken_over(compose, tmp_path, source):
     assert project.use("read", names[0], len(names)) == after
 
 
+def test_a_second_copy_is_not_mixed_with_the_first(tmp_path):
+    """Segments that Kafka has removed in between would return."""
+    (tmp_path / "meta.properties").touch()
+    (tmp_path / "volume").mkdir()
+    archive = subprocess.check_output(["busybox", "tar", "-c", "meta.properties"], cwd=tmp_path)
+    extract = ["busybox", "tar", *re.search("--entrypoint tar kafka (.*) -C", RESCUE)[1].split()]
+    assert [subprocess.run(extract, input=archive, cwd=tmp_path / "volume").returncode for _ in range(2)] == [0, 1]
+
+
 def test_a_compose_file_with_zookeeper_switches_through_a_mirror(compose, tmp_path):
     """After 4uvirik/my-platform, whose only listener no other container can use, but with Kafka 3.5."""
     image = kafka_images.build("confluentinc", release_jars("3.5.2"))
