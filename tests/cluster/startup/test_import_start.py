@@ -89,6 +89,15 @@ def test_a_broker_that_has_migrated_from_zookeeper_is_imported(on_kafka):
         assert [record.value() for record in consume(on_kafka, "orders", len(FROM_KAFKA))] == list(FROM_KAFKA)
 
 
+def test_a_copy_that_lacks_the_only_replica_of_a_partition_is_refused(on_kafka, tmp_path):
+    node = on_kafka.broker(1)
+    (node.data / "orders-0").rename(tmp_path / "not-copied")
+    for said in [import_kafka(node, "--dry-run", 1), refusal(node)]:
+        assert "lacks 1 of this broker's partitions, such as orders-0" in said
+    node.settings["vltava.import.leave.behind"] = "missing-records"
+    import_kafka(node, "--dry-run")
+
+
 @pytest.mark.parametrize(("has_migrated", "files"), [
     (False, {"orders-0/leader-epoch-checkpoint": "0\n0\n"}),
     (False, {"orders-0/leader-epoch-checkpoint": "0\n1\n1 4\n"}),

@@ -81,8 +81,9 @@ impl Examination {
             }
             internal.finish(&log.partition.to_string(), &options, &mut local);
         }
-        if registered.is_some_and(Vec::is_empty) {
-            report_missing_logs(&metadata, config.node_id, &replicas, &options, &mut local);
+        if let Some(directory_ids) = registered {
+            let expected = expected_logs(&metadata, config.node_id, !directory_ids.is_empty());
+            report_missing_logs(expected, &replicas, &options, &mut local);
         }
         Ok(Self { config, directories, contents, metadata, local, replicas, options, lost })
     }
@@ -118,20 +119,31 @@ impl Examination {
     }
 }
 
-/// Before `metadata.version` 3.7, a broker registers no directory ids. Only its logs show that a directory is missing.
+/// The logs that a broker must have: those without another replica. Before `metadata.version` 3.7, it registers no
+/// directory ids, and needs all its in-sync logs, because only they show that a directory is missing.
+fn expected_logs(metadata: &KafkaMetadata, node_id: BrokerId, has_directory_ids: bool) -> Vec<(&str, TopicPartition)> {
+    if !has_directory_ids {
+        return metadata.in_sync_on(node_id).collect();
+    }
+    metadata
+        .assignments()
+        .filter(|(_, _, replicas)| **replicas == [node_id])
+        .map(|(topic, id, _)| (topic, id))
+        .collect()
+}
+
 fn report_missing_logs(
-    metadata: &KafkaMetadata,
-    node_id: BrokerId,
+    expected: Vec<(&str, TopicPartition)>,
     replicas: &BTreeMap<TopicPartition, Replica>,
     options: &Options,
     local: &mut Converted,
 ) {
-    let in_sync = metadata.in_sync_on(node_id);
-    let mut missing = in_sync.filter(|(topic, id)| !vltava_kraft::is_left_out(topic) && !replicas.contains_key(id));
+    let mut missing =
+        expected.into_iter().filter(|(topic, id)| !vltava_kraft::is_left_out(topic) && !replicas.contains_key(id));
     if let Some((topic, id)) = missing.next() {
         let detail = format!(
             "log.dirs lacks {} of this broker's partitions, such as {topic}-{}. Add or mount the directory that has \
-             them. If Kafka was killed while it created them, start and stop it once",
+             them, or repeat an incomplete copy. If Kafka was killed while it created them, start and stop it once",
             missing.count() + 1,
             id.partition
         );
