@@ -61,6 +61,8 @@ REFUSED = [
     ("consume t --queue q", "queues (share groups), which need Kafka 4.2", {"2.8", "3.5"}),
     ("kafka-console-share-consumer --topic t", "queues (share groups), which need Kafka 4.2", {"2.8", "3.5"}),
     ("kafka-console-consumer --topic t --command-property group.protocol=consumer", "needs Kafka 4.0", {"2.8", "3.5"}),
+    ("configs describe group g", "group configs, which need Kafka 4.0", {"2.8", "3.5"}),
+    ("configs set client-metrics m interval.ms=1000", "client metrics configs", {"2.8", "3.5"}),
     ("kafka-get-offsets --topic t --time latest-tiered", "need Kafka 3.9", {"2.8", "3.5"}),
     ("kafka-cluster list-endpoints --include-fenced-brokers", "fenced brokers", {"2.8", "3.5"}),
     ("kafka-get-offsets --topic t --time max-timestamp", "need Kafka 3.0", {"2.8"}),

@@ -10,12 +10,13 @@ use std::ops::RangeInclusive;
 use vltava_acl::{Operation, ResourceType};
 use vltava_protocol::messages::{
     ApiVersion, ApiVersionsResponse, CreateAclsRequest, DecodeLimits, DeleteAclsRequest, DescribeAclsRequest,
-    EncodeError, KafkaDecode, ListOffsetsRequest, RequestResponsePair,
+    DescribeConfigsRequest, EncodeError, IncrementalAlterConfigsRequest, KafkaDecode, ListOffsetsRequest,
+    RequestResponsePair,
 };
 use vltava_protocol::versions::ApiKey;
 
 use crate::ClientError;
-use crate::admin::{EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST_TIERED, MAX_TIMESTAMP};
+use crate::admin::{ConfigResourceType, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST_TIERED, MAX_TIMESTAMP};
 
 /// Only brokers with ZooKeeper serve this API.
 const LEADER_AND_ISR: i16 = 4;
@@ -43,6 +44,9 @@ impl Versions {
 
     /// The version in which to send a request that is written for `newest`.
     pub(crate) fn select<R: RequestResponsePair>(&self, newest: i16, request: &R) -> Result<i16, ClientError> {
+        if let Some(feature) = self.missing_configs(newest, request)? {
+            return Err(unsupported(R::NAME, feature, newest));
+        }
         let supported = self.0.get(&R::API_KEY.value());
         if supported.is_some_and(|versions| versions.contains(&newest)) {
             return Ok(newest);
@@ -66,6 +70,33 @@ impl Versions {
             return Err(lacks(feature(api)));
         }
         Ok(version)
+    }
+
+    /// New types of config resources came without new versions of their requests, so other APIs must reveal them.
+    fn missing_configs<R: RequestResponsePair>(
+        &self,
+        newest: i16,
+        request: &R,
+    ) -> Result<Option<&'static str>, ClientError> {
+        let types: Vec<i8> = match ApiKey::from_code(R::API_KEY.value()) {
+            _ if self.reach(ApiKey::ConsumerGroupHeartbeat, 1) => return Ok(None),
+            Some(ApiKey::DescribeConfigs) => {
+                reread::<DescribeConfigsRequest>(newest, request)?.resources.iter().map(|it| it.resource_type).collect()
+            }
+            Some(ApiKey::IncrementalAlterConfigs) => {
+                let resources = reread::<IncrementalAlterConfigsRequest>(newest, request)?.resources;
+                resources.iter().map(|it| it.resource_type).collect()
+            }
+            _ => return Ok(None),
+        };
+        let has = |kind: ConfigResourceType| types.contains(&(kind as i8));
+        Ok(if has(ConfigResourceType::Group) {
+            Some("group configs, which need Kafka 4.0")
+        } else if has(ConfigResourceType::ClientMetrics) && !self.reach(ApiKey::ListConfigResources, 0) {
+            Some("client metrics configs, which need Kafka 3.7 with KRaft")
+        } else {
+            None
+        })
     }
 }
 
