@@ -62,6 +62,31 @@ def test_an_upgrade_from_the_released_chart_loses_nothing(cluster):
         load.finish()
 
 
+def test_on_openshift_only_a_new_release_leaves_the_ids_open(cluster):
+    """The chart knows OpenShift by this API group."""
+    name = "securitycontextconstraints.security.openshift.io"
+    apply({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "metadata": {"name": name},
+           "spec": {"group": "security.openshift.io", "scope": "Cluster",
+                    "names": {"kind": "SecurityContextConstraints", "plural": name.partition(".")[0]},
+                    "versions": [{"name": "v1", "served": True, "storage": True,
+                                  "schema": {"openAPIV3Schema": {"type": "object"}}}]}})
+    run("kubectl", "wait", "--for=condition=Established", f"crd/{name}")
+
+    def user_after(release, values=SINGLE, **options):
+        chart.install(release, "openshift", values, **options)
+        stateful_set = get("statefulset", f"{release}-vltava", "--namespace=openshift")
+        return stateful_set["spec"]["template"]["spec"]["securityContext"].get("runAsUser")
+
+    try:
+        with namespace("openshift"):
+            assert [user_after("old", chart=chart.RELEASED_CHART), user_after("old"), user_after("old")] == [1000] * 3
+            assert [user_after("new"), user_after("new")] == [None] * 2
+            forced = {"global": {"compatibility": {"openshift": {"adaptSecurityContext": "force"}}}}
+            assert user_after("old", SINGLE | forced) is None
+    finally:
+        run("kubectl", "delete", "crd", name)
+
+
 def test_brokers_without_volumes_keep_replicated_records_through_an_update(cluster):
     brokers, values = Brokers("ephemeral", "vltava"), {"persistence": {"enabled": False}}
     with namespace("ephemeral"):

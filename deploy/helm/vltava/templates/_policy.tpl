@@ -29,7 +29,10 @@ terminationMessagePolicy: FallbackToLogsOnError
 securityContext: {{ include "vltava.securityContext" (list . $default .Values.containerSecurityContext) }}
 {{- end }}
 
-{{/* Takes the root, the default fields and the user's. OpenShift assigns the ids, and refuses a pod that names others. */}}
+{{/*
+Takes the root, the default fields and the user's. OpenShift assigns the ids, and by default refuses a pod that names others.
+Brokers that already have fixed ids keep them, since their files belong to those.
+*/}}
 {{- define "vltava.securityContext" -}}
 {{- $root := first . }}
 {{- $context := index . 1 }}
@@ -45,7 +48,11 @@ securityContext: {{ include "vltava.securityContext" (list . $default .Values.co
 {{- $adapt = and (kindIs "map" $adapt) (get $adapt .) }}
 {{- end }}
 {{- $adapt = $adapt | default "auto" | toString }}
-{{- if or (eq $adapt "force") (and (eq $adapt "auto") ($root.Capabilities.APIVersions.Has "security.openshift.io/v1")) }}
+{{- if and (eq $adapt "auto") ($root.Capabilities.APIVersions.Has "security.openshift.io/v1") }}
+{{- $running := lookup "apps/v1" "StatefulSet" $root.Release.Namespace (include "vltava.name" $root) }}
+{{- $adapt = dig "spec" "template" "spec" "securityContext" "runAsUser" nil $running | empty | ternary "force" "disabled" }}
+{{- end }}
+{{- if eq $adapt "force" }}
 {{- $context = omit $context "runAsUser" "runAsGroup" "fsGroup" }}
 {{- end }}
 {{- eq (toString $context.enabled) "false" | ternary dict (omit $context "enabled") | toJson }}
