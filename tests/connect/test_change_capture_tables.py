@@ -158,6 +158,7 @@ def test_routine_maintenance_is_no_gap_and_reads_only_what_may_differ(worker, cl
         assert not task["gaps"] and warning in "".join(task["warnings"]) and bool(warning) == bool(task["warnings"])
 
 
+@pytest.mark.long
 def test_partitions_are_read_once_under_the_names_of_their_changes(worker, cluster, database):
     for name, settings, topics in [("leaves", {}, {"public.t_1", "public.t_2"}), ("roots", ROOT, {"public.t"})]:
         source = database.create(name)
