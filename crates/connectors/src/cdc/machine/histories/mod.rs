@@ -54,14 +54,19 @@ enum Ending {
 
 #[test]
 fn histories_end_with_equal_tables_or_a_named_gap() {
-    let mut histories: Vec<_> = (0..SEEDS).map(History::new).collect();
-    let endings: Vec<_> = histories.iter_mut().map(History::run).collect();
-    let share = |ending| endings.iter().filter(|it| **it == ending).count() as f64 / SEEDS as f64;
-    assert!(share(Ending::Equal) > 0.5 && share(Ending::Gap) > 0.1 && share(Ending::Refusal) > 0.01);
-    let lossless = histories.iter().filter(|history| !history.allows_losses);
-    let (strict, usual): (Vec<_>, Vec<_>) = lossless.partition(|it| it.connector.policy.reports_suspected_gaps);
-    usual.iter().for_each(|it| assert_eq!(it.needless(), (0, 0), "{:?} after {:?}", it.connector.gaps, it.trace));
-    assert!(strict.iter().map(|it| it.needless()).any(|(gaps, rereads)| gaps > 0 && rereads > 0));
+    let (mut strict, mut usual): (Vec<_>, Vec<_>) =
+        (0..SEEDS).map(History::new).partition(|it| it.connector.policy.reports_suspected_gaps);
+    let endings: Vec<_> = usual.iter_mut().map(History::run).collect();
+    let share = |ending| endings.iter().filter(|it| **it == ending).count() as f64 / endings.len() as f64;
+    let [equal, gap, refusal] = [Ending::Equal, Ending::Gap, Ending::Refusal].map(share);
+    assert!(equal > 0.5 && gap > 0.1 && refusal > 0.01, "{equal}, {gap}, {refusal}");
+    for it in usual.iter().filter(|it| !it.allows_losses) {
+        assert_eq!(it.needless(), (0, 0), "{:?} after {:?}", it.connector.gaps, it.trace);
+    }
+    // The setting that reports suspected gaps has both costs.
+    strict.iter_mut().for_each(|it| _ = it.run());
+    let mut needless = strict.iter().filter(|it| !it.allows_losses).map(History::needless);
+    assert!(needless.any(|(gaps, rereads)| gaps > 0 && rereads > 0));
 }
 
 impl History {
