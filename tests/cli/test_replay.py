@@ -76,6 +76,13 @@ def test_extreme_timestamps_are_kept_and_replaced_ones_are_reported(shell, new_t
     assert "replaced the timestamps" in replay(shell, stamped, '{"value": "x", "timestamp": 5}').stderr
 
 
+def test_records_that_retention_will_delete_are_reported(shell):
+    line = json.dumps({"key": "k", "value": "x", "timestamp": START})
+    for topic, policy in [("replay-expired", "delete"), ("replay-compacted", "compact")]:
+        shell.run(f"topics create {topic} -c cleanup.policy={policy}")
+        assert ("older than the topic's retention.ms" in replay(shell, topic, line).stderr) == (policy == "delete")
+
+
 def test_a_wrong_line_is_named_and_those_before_it_are_written(shell, new_topic):
     topic = new_topic("t", "--partitions 1")
     mistakes = {
@@ -107,7 +114,8 @@ def test_purge_previews_and_then_deletes_only_what_was_chosen(shell, bootstrap, 
     preview = shell.rows(f"purge {topic}")
     assert [(row["new_start_offset"], row["deleted"], row["left"]) for row in preview] == [(10, 10, 0)] * 2
     for options, cause in [("--before 11", "between 0 and 10"), ("-p 2", "partitions 0 to 1, not 2"),
-                           ("--before +1", "no sign"), ("--before -1", "expected")]:
+                           ("--before +1", "no sign"), ("--before -1", "expected"),
+                           ("--before 2099-01-01", "in the future"), ("--before 1,440m", "expected")]:
         done = shell.run(f"purge {topic} {options} --execute", code=None)
         assert done.returncode != 0 and cause in done.stderr, done
     assert starts() == [0, 0]

@@ -6,6 +6,7 @@ use vltava_client::admin::{EARLIEST, LATEST};
 
 use crate::failures::Mistake;
 use crate::time::{parse_datetime, parse_iso_8601};
+use crate::units::has_thousands_separator;
 
 const YEAR_2100_MS: i64 = 4_102_444_800_000;
 
@@ -99,7 +100,7 @@ fn unix_time(text: &str) -> Option<i64> {
 /// `15m`, `-2h30m`, `3 days ago` or `PT15M`. All of them lie in the past.
 fn age_ms(text: &str) -> Option<i64> {
     // `09:30:00` would be read as a duration, but it is meant as a time of day.
-    if text.contains([':', '+']) {
+    if text.contains([':', '+']) || has_thousands_separator(text) {
         return None;
     }
     let duration = text.parse::<Span>().ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;

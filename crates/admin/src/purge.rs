@@ -5,11 +5,15 @@ use std::collections::BTreeMap;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use vltava_client::{Admin, AdminError, ApiError, ClientError};
+use vltava_host::clock;
 use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
 use vltava_types::ErrorCode;
 
 use crate::place::Place;
 use crate::reset::{self, Change, Target};
+
+/// Allows for a browser whose clock is ahead.
+const CLOCK_TOLERANCE_MS: i64 = 60_000;
 
 pub struct Plan {
     /// A topic that is created again has other records at the same offsets.
@@ -33,7 +37,12 @@ pub enum Error {
     InvalidOffsets,
     #[error("the topic was deleted and created again after the preview")]
     Recreated,
-    #[error("the topic's cleanup.policy must include delete: set it to compact,delete for the purge")]
+    #[error("that time is in the future: check its time zone")]
+    Future,
+    #[error(
+        "the topic's cleanup.policy must include delete: for the purge, set cleanup.policy=compact,delete together \
+         with retention.ms=-1 and retention.bytes=-1, or retention deletes old keys too"
+    )]
     Compacted,
     /// Nothing was deleted.
     #[error(transparent)]
@@ -47,6 +56,9 @@ pub enum Error {
 
 /// Plans to delete the records before a place, in one partition or in all.
 pub async fn plan(admin: &mut Admin, topic: &str, only: Option<i32>, before: Place) -> Result<Plan, Error> {
+    if matches!(before, Place::Time(time) if time > clock::now().value() + CLOCK_TOLERANCE_MS) {
+        return Err(Error::Future);
+    }
     let found = look_up(admin, topic).await?;
     let mut targets = BTreeMap::new();
     for partition in found.partitions.iter().filter(|it| only.is_none_or(|only| only == it.partition_index)) {

@@ -104,12 +104,18 @@ pub fn parse_duration(text: &str) -> Result<i64, Invalid> {
         i64::try_from(duration.as_millis()).ok().filter(|_| is_valid)
     };
     let ms = match split_number(text) {
+        _ if has_thousands_separator(text) => None,
         ("0", "") => Some(0),
         // jiff has no fractions of days.
         (number, "d" | "day" | "days") => scale(number, DAY_MS),
         _ => text.trim().parse().ok().and_then(exact),
     };
     ms.ok_or(Invalid::Duration)
+}
+
+/// jiff takes a comma for a decimal point, and so would read `86,400s` as 86 seconds.
+pub(crate) fn has_thousands_separator(text: &str) -> bool {
+    text.split(',').skip(1).any(|rest| rest.bytes().take_while(u8::is_ascii_digit).count() == 3)
 }
 
 /// Bytes. `1G` is refused, because Kubernetes reads it as 1 GB and the JVM as 1 GiB.
@@ -228,6 +234,7 @@ mod tests {
         for (name, texts) in [
             ("retention.ms", &["1GB", "1 month", "1M", "1y", "-7d", "7d ago", "500us", "d", "99999999999999d"][..]),
             ("retention.bytes", &["7d", "1G", "1m", "1,5GB", "1.2.3GB", "-1GB", "0.5B", "GB", "99999PB"]),
+            ("retention.ms", &["86,400s", "8,760h"]),
             ("log.retention.hours", &["30m"]),
             ("delete.retention.ms", &["forever"]),
         ] {

@@ -17,6 +17,7 @@ use vltava_client::admin::ConfigResourceType;
 use vltava_client::{
     ApiError, ProduceError, ProducerConfig, ProducerRecord, RecordMetadata, Security, TransactionConfig,
 };
+use vltava_host::clock;
 use vltava_protocol::batch::RecordHeader;
 use vltava_types::ErrorCode;
 
@@ -117,6 +118,7 @@ pub async fn run(mut arguments: Produce, console: &mut Console<'_>) -> Outcome {
     let mut values = arguments.values.iter();
     let unit = if lines.is_some() { "line" } else { "value" };
     let has_new_timestamps = Arc::new(AtomicBool::new(false));
+    let mut oldest_timestamp: Option<i64> = None;
     let send_all = async {
         for number in 1_u64.. {
             let value = match &mut lines {
@@ -141,6 +143,8 @@ pub async fn run(mut arguments: Produce, console: &mut Console<'_>) -> Outcome {
             };
             let Some(record) = record.with_context(place)? else { continue };
             let record = encoder.encode(record).with_context(place)?;
+            let given = record.timestamp.map(|timestamp| timestamp.value()).filter(|timestamp| *timestamp >= 0);
+            oldest_timestamp = oldest_timestamp.into_iter().chain(given).min();
             let (outcomes, pending) = (outcomes.clone(), watchdog.begin());
             let (timestamp, has_new_timestamps) = (record.timestamp, Arc::clone(&has_new_timestamps));
             let taken = producer.produce(record, move |outcome| {
@@ -192,6 +196,10 @@ pub async fn run(mut arguments: Produce, console: &mut Console<'_>) -> Outcome {
     if has_new_timestamps.load(Ordering::Relaxed) {
         console
             .complain("warning: the broker replaced the timestamps, because message.timestamp.type is LogAppendTime")?;
+    } else if let Some(timestamp) = oldest_timestamp
+        && has_expired(&arguments, timestamp).await == Some(true)
+    {
+        console.complain("warning: some records are older than the topic's retention.ms, and may be deleted soon")?;
     }
     let mut report = Report::new(&["topic", "partition", "records", "first_offset", "last_offset"]);
     for (partition, written) in written {
@@ -210,7 +218,8 @@ pub async fn run(mut arguments: Produce, console: &mut Console<'_>) -> Outcome {
 fn advice(error: &WriteError, arguments: &Produce) -> &'static str {
     match error {
         WriteError::Record(ProduceError::NoSuchPartition { .. }) if arguments.partition.is_none() => {
-            "; add partitions with `vltava topics grow`, or choose them by key with --repartition"
+            "; add partitions with `vltava topics grow`, or choose them by key with --repartition. Unless you use a \
+             transaction, the earlier lines are written, so resume from this one"
         }
         _ => "",
     }
@@ -225,11 +234,23 @@ async fn explain(refusal: Option<ApiError>, arguments: &Produce) -> Option<Strin
     Some(format!("\nthe broker's reason: {message}{advice}"))
 }
 
-async fn validates_schemas(Produce { common, settings, topic, .. }: &Produce) -> Option<bool> {
+async fn validates_schemas(arguments: &Produce) -> Option<bool> {
+    let configs = topic_configs(arguments).await?;
+    Some(configs.iter().any(|(name, value)| name.ends_with(".schema.validation") && value.eq_ignore_ascii_case("true")))
+}
+
+async fn has_expired(arguments: &Produce, timestamp: i64) -> Option<bool> {
+    let configs = topic_configs(arguments).await?;
+    let retention_ms: i64 = configs.get("retention.ms")?.parse().ok()?;
+    let age_ms = clock::now().value() - timestamp;
+    Some(configs.get("cleanup.policy")?.contains("delete") && (0..age_ms).contains(&retention_ms))
+}
+
+/// `None` or empty if they cannot be read, as without the permission.
+async fn topic_configs(Produce { common, settings, topic, .. }: &Produce) -> Option<BTreeMap<String, String>> {
     let mut admin = common.target(settings).ok()?.client();
     let described = admin.describe_configs(None, &[(ConfigResourceType::Topic, topic.clone())]).await.ok()?.pop()?;
-    let mut switches = described.configs.iter().filter(|config| config.name.as_str().ends_with(".schema.validation"));
-    Some(switches.any(|config| config.value.as_deref().is_some_and(|value| value.eq_ignore_ascii_case("true"))))
+    Some(described.configs.into_iter().filter_map(|it| Some((it.name.to_string(), it.value?.to_string()))).collect())
 }
 
 fn count(written: &mut BTreeMap<i32, Written>, outcome: anyhow::Result<RecordMetadata>) -> Outcome {
