@@ -44,9 +44,10 @@ impl NodeNames<'_> {
 }
 
 /// `SERVICE.NAMESPACE.svc…`, for the name of a pod of that headless Service in Kubernetes, or a wildcard for them.
+/// Only the default cluster domain counts, because another cannot be told from a company's `svc.example.com`.
 fn service_of(name: &str) -> Option<&str> {
     let (_, domain) = name.strip_prefix("DNS:")?.split_once('.')?;
-    (domain.split('.').nth(2) == Some("svc")).then_some(domain)
+    matches!(domain.splitn(3, '.').nth(2), Some("svc" | "svc.cluster.local")).then_some(domain)
 }
 
 #[cfg(test)]
@@ -92,6 +93,8 @@ mod tests {
         ] {
             assert_eq!(is_node(own, "", peer), expected, "{peer}");
         }
+        assert!(is_node("DNS:kafka-0.kafka.prod.svc.cluster.local", "", "DNS:kafka-4.kafka.prod.svc.cluster.local"));
+        assert!(!is_node("DNS:kafka-0.prod.eu.svc.example.com", "", "DNS:shop.prod.eu.svc.example.com"));
         assert!(!is_node(own, "URI:spiffe://example/kafka", "DNS:kafka-4.kafka-headless.prod.svc"));
     }
 
