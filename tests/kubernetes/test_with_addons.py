@@ -114,3 +114,6 @@ def test_the_operator_scrapes_each_broker_and_alerts_for_one_that_is_down(addons
         brokers.fail("vltava-2")
         alerts = wait_for("the alert", lambda: query('ALERTS{pod="vltava-2"}'))
         assert [(alert["alertname"], alert["namespace"]) for alert in alerts] == [("BrokerDown", "watched")]
+
+        kubectl("scale", "statefulset", "vltava", "--namespace=watched", "--replicas=2")
+        wait_for("the missing pod", lambda: query('ALERTS{alertname="BrokersMissing"}'))

@@ -42,6 +42,10 @@ spec:
 {{- $_ := set . "labels" (merge dict $scope (.labels | default dict)) }}
 {{- end }}
 {{- end }}
+{{- /* A pod that is pending or deleted is no target, so BrokerDown does not see it. */}}
+{{- $fewer := printf "(count(up{%s}) or vector(0)) < %d" $matchers (int .Values.replicas) }}
+{{- $missing := dict "alert" "BrokersMissing" "expr" $fewer "for" "5m" "labels" $scope "annotations" (dict "summary" "only {{ $value }} brokers have a running pod") }}
+{{- $_ := set (last $groups) "rules" (append (last $groups).rules $missing) }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
