@@ -11,6 +11,7 @@ use vltava_connect_api::number::Number;
 use super::destination::{Column, Destination, Origin, Scalar, Shape};
 use super::parameters::Rules;
 use super::statement::{Action, Cell, Plan};
+use crate::postgres::values::calendar::Moment;
 use crate::postgres::values::logical;
 
 /// In each list, a type holds all values of those before it.
@@ -93,9 +94,32 @@ fn widening(cell: &Cell<'_>, column: &Column, rules: &Rules, is_marked: bool) ->
     let follows_source = is_marked
         && cell.is_captured
         && cell.schema.is_some()
-        && column.scalar != Scalar::Json
-        && (!is_text(&declared) || column.scalar == Scalar::Bytes);
-    (follows_source || !holds(cell, column, rules)).then(|| Change::Widen { column: cell.column.clone(), from, to })
+        && match column.scalar {
+            Scalar::Json => is_text(&declared),
+            scalar => !is_text(&declared) || scalar == Scalar::Bytes,
+        };
+    let is_respelled = cell.is_captured && is_text(&declared) && !keeps_spelling(&cell.value, column);
+    let must_widen = follows_source || is_respelled || !holds(cell, column, rules);
+    must_widen.then(|| Change::Widen { column: cell.column.clone(), from, to })
+}
+
+/// Whether the content of a text column could be read back from this column, which keeps only its meaning.
+fn keeps_spelling(value: &Value, column: &Column) -> bool {
+    match (value, column.scalar) {
+        (Value::Array(items), _) => items.iter().all(|item| keeps_spelling(item, column)),
+        (Value::String(text), Scalar::Real | Scalar::Double) => {
+            text.parse::<f64>().is_ok_and(|number| number.to_string() == *text)
+        }
+        (Value::String(text), Scalar::Timestamp { .. }) => {
+            Moment::parse(text).is_some_and(|moment| moment.time.offset_seconds.unwrap_or(0) == 0)
+        }
+        (Value::String(text), Scalar::Date) => text.len() == "yyyy-mm-dd".len(),
+        (Value::String(_), Scalar::Interval { .. }) => false,
+        (Value::String(text), _) if column.type_name == "uuid" => {
+            text.split('-').map(str::len).eq([8, 4, 4, 4, 12]) && !text.contains(char::is_uppercase)
+        }
+        _ => true,
+    }
 }
 
 /// The column's type under the name that the sink creates it with. `None` if the sink never does.
@@ -273,6 +297,12 @@ mod tests {
             ("boolean", text("no"), "widen to text"),
             ("boolean", long(2), "widen to text"),
             ("uuid", text("a"), "widen to text"),
+            ("uuid", text("D41D8CD98F00B204E9800998ECF8427E"), "widen to text"),
+            ("real", text("1.50"), "widen to text"),
+            ("real", text("1.5"), "write 1.5"),
+            ("date", text("20260101"), "widen to text"),
+            ("interval", text("24 hours"), "widen to text"),
+            ("timestamp with time zone", text("2026-01-01T02:00:00+02:00"), "widen to text"),
             ("json", text("a"), "widen to text"),
             ("timestamp with time zone", text("2026-01-01T00:00:00Z"), "write 2026-01-01T00:00:00+00"),
         ] {
@@ -290,6 +320,7 @@ mod tests {
             assert_eq!(check(Origin::Marked, CAPTURED, sql_type, "v", field.clone()), "widen to text");
             assert_eq!(check(Origin::Plain, CAPTURED, sql_type, "v", field), kept);
         }
+        assert_eq!(check(Origin::Marked, CAPTURED, "json", "v", text("[1,  2]")), "widen to text");
         assert_eq!(check(Origin::Marked, CAPTURED, "integer", "v", long(7)), "widen to bigint");
         assert_eq!(check(Origin::Plain, CAPTURED, "integer", "v", long(7)), "write 7");
     }
