@@ -186,6 +186,7 @@ networkPolicy:
   # Labels of other namespaces, and of the clients in them.
   ingressNSMatchLabels: {}
   ingressNSPodMatchLabels: {}
+  # With the console and allowExternal=false, admit Prometheus to port 9644 here.
   extraIngress: []
   # If false, pods reach only DNS and each other. Add rules for an object store, connectors, and rack.fromNode's API server.
   allowExternalEgress: true
