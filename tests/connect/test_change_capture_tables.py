@@ -269,6 +269,9 @@ def test_what_no_single_survey_shows_is_a_gap_that_keeps_its_name(worker, databa
     last = wait_for("a later gap", lambda: re.search("public.u.*", worker.task("brief_mode")["last_gap"]["message"]))
     assert last[0].endswith("(earlier gaps concern public.t)")
 
+    command(worker, "acknowledge-gaps", "brief_identity")
+    wait_for("the lasting cause", lambda: "lacks a column" in str(worker.task("brief_identity").get("warnings")))
+
 
 @pytest.mark.long
 def test_a_rewrite_from_before_a_table_is_captured_is_no_gap(worker, cluster, source, name):

@@ -95,6 +95,14 @@ impl Ledger {
 
     /// Takes the survey of a start. The tables in `added` have only now been published.
     pub(crate) fn on_start(&mut self, survey: &Survey, added: &[u32]) {
+        // An acknowledged gap must not hide a loss that goes on.
+        let may_be_acknowledged = self.offset.tables().is_some() && self.offset.gaps.is_none();
+        for (id, table) in survey.captured.iter().filter(|_| may_be_acknowledged) {
+            if let Some(cause @ (Deficiency::OtherIdentity | Deficiency::UnloggedPartition)) = table.deficiency {
+                let (text, _) = Difference::Deficient(cause).describe();
+                self.notices.push(Notice::Warning(format!("table {} {text}", survey.names[id])));
+            }
+        }
         let mut tables = self.offset.tables().cloned().unwrap_or_else(|| {
             self.known_end = self.known_end.max(survey.position);
             let mut tables = Tables::adopt(survey);

@@ -399,7 +399,10 @@ impl Difference {
         const MISSED: Damage = Known("targets keep the rows that were deleted meanwhile");
         const UNLOGGED: Damage = Suspected("if it was unlogged for a time, targets missed the changes of that time");
         const EMPTIED: Damage = Suspected("if that was truncated or unlogged by itself, targets missed the changes");
-        const SHIFTED: Damage = Suspected("if the key's values changed, targets keep its rows under their old keys");
+        const SHIFTED: Damage = Suspected(
+            "if the key's values changed, or its type did and the topic is compacted or has several partitions, targets \
+             may keep its rows under their old keys",
+        );
         const LACKING: Damage = Known("its topic does not get all changes; see docs/develop/change-capture.md#gaps");
         match self {
             Self::Added => ("is newly captured", Damage::None),

@@ -96,6 +96,8 @@ fn widening(cell: &Cell<'_>, column: &Column, rules: &Rules, is_marked: bool) ->
         && cell.schema.is_some()
         && match column.scalar {
             Scalar::Json => is_text(&declared),
+            // A wider number can wait until a value needs it. A view on the column would refuse the change.
+            Scalar::Integer | Scalar::Real => is_text(&to) && !is_text(&declared),
             scalar => !is_text(&declared) || scalar == Scalar::Bytes,
         };
     let is_respelled = cell.is_captured && is_text(&declared) && !keeps_spelling(&cell.value, column);
@@ -321,7 +323,7 @@ mod tests {
             assert_eq!(check(Origin::Plain, CAPTURED, sql_type, "v", field), kept);
         }
         assert_eq!(check(Origin::Marked, CAPTURED, "json", "v", text("[1,  2]")), "widen to text");
-        assert_eq!(check(Origin::Marked, CAPTURED, "integer", "v", long(7)), "widen to bigint");
+        assert_eq!(check(Origin::Marked, CAPTURED, "integer", "v", long(7)), "write 7");
         assert_eq!(check(Origin::Plain, CAPTURED, "integer", "v", long(7)), "write 7");
     }
 
