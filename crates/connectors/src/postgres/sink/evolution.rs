@@ -183,7 +183,7 @@ fn is_valid(text: &str, column: &Column) -> bool {
             let mut words = "t true y yes on 1 f false n no off 0".split(' ');
             words.any(|word| word.eq_ignore_ascii_case(text.trim_ascii()))
         }
-        (Scalar::Json, _) => serde_json::from_str::<IgnoredAny>(text).is_ok(),
+        (Scalar::Json, _) => vltava_json::from_str::<IgnoredAny>(text).is_ok(),
         (_, "uuid") => {
             let digits = text.replace(['-', '{', '}'], "");
             digits.len() == 32 && digits.bytes().all(|digit| digit.is_ascii_hexdigit())

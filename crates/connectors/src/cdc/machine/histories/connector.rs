@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::KEYS;
-use super::database::{Change, Database, Effect, Table};
+use super::database::{Change, Database, Effect, KEYS, Table};
 use crate::cdc::machine::backfill::Backfill;
 use crate::cdc::machine::cursor::{Bound, Cursor, Key};
 use crate::cdc::machine::offset::Offset;

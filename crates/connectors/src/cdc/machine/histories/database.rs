@@ -7,6 +7,8 @@ use crate::cdc::machine::signal::Signal;
 use crate::cdc::machine::start::{Server, SlotPosition};
 use crate::cdc::machine::survey::{ObservedColumn, ObservedPart, ObservedTable, PublicationVersion, Survey, shape};
 
+pub(super) const KEYS: u32 = 8;
+
 /// By key, a small value and a large one, which the log has only when it changes.
 pub(super) type Rows = BTreeMap<u32, (u32, u32)>;
 

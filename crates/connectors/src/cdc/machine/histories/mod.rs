@@ -8,7 +8,7 @@ mod database;
 use std::collections::BTreeSet;
 
 use self::connector::Connector;
-use self::database::{Database, Effect, part};
+use self::database::{Database, Effect, KEYS, part};
 use super::position::Lsn;
 use super::signal::Signal;
 use super::start::{Policy, SnapshotMode};
@@ -16,7 +16,6 @@ use super::survey::ObservedPart;
 
 const SEEDS: u64 = 2000;
 const EVENTS: usize = 60;
-const KEYS: u32 = 8;
 
 /// From here on, each key is the first change after a restore, which even a suspected one must not skip.
 const FIRST_AFTER_RESTORE: u32 = 9000;
