@@ -207,6 +207,9 @@ def check_round_trip(kafka, vltava, before, transactions, has_scram=True):
     deliver(transactions, "ledger", [{"value": b"later"}])
     transactions.commit_transaction(TIMEOUT)
     wait_for("the commit", lambda: [it[2] for it in values(vltava, "ledger")] == [b"1", b"3", b"5", b"open", b"later"])
+    # A broker that outlives its dedicated controller logs the loss of the quorum.
+    for broker in vltava.brokers if vltava.controllers else []:
+        broker.stop()
     vltava.stop()
     for node in vltava.nodes:
         assert not re.findall(".*(?:ERROR|rebuilding transaction|set aside|corrupt(?!=0)).*", node.log_text())
@@ -310,7 +313,10 @@ def test_a_cluster_from_zookeeper_is_taken_over_once_its_migration_is_final(new_
     assert "still migrating from ZooKeeper" in import_kafka(take_over(kafka).controllers[0], "--dry-run", 1)
     del controller.settings["zookeeper.connect"], controller.settings["zookeeper.metadata.migration.enable"]
     kafka.start()
-    assert re.search("mixed-0.* format 0 or 1", import_kafka(take_over(kafka).brokers[0], "--dry-run", 1))
+    (node,) = take_over(kafka).brokers
+    wait_for("the broker's copy of the end of the migration",
+             lambda: "still migrating" not in import_kafka(node, "--dry-run", 1), TIMEOUT, 1)
+    assert re.search("mixed-0.* format 0 or 1", import_kafka(node, "--dry-run", 1))
     admin = AdminClient({"bootstrap.servers": kafka.bootstrap})
     admin.delete_topics(["mixed"])["mixed"].result(TIMEOUT)
     wait_for("the deletion", lambda: not (broker.data / "mixed-0").exists(), TIMEOUT)
