@@ -179,7 +179,7 @@ class Pair:
     def assert_no_panic(self) -> None:
         """A panic in a request handler only closes the connection, which may be just what Kafka does."""
         for node in self.vltava.cluster.nodes:
-            assert not re.findall(r".*panicked.*\n.*", node.log_text())
+            assert not (panics := re.findall(r"panicked.*\n.*", node.log_text())), panics
 
     def _compare(self, api: str, version: int, kafka: Message, vltava: Message) -> None:
         if "Connection" in kafka or "Connection" in vltava:

@@ -226,11 +226,12 @@ impl Plan {
             if !committed.topic_id.is_zero() && committed.topic_id != topic.topic_id {
                 return None;
             }
-            topic.partition(committed.partition)?;
+            // Clients take a negative offset for none.
+            topic.partition(committed.partition).filter(|_| committed.offset >= Offset(0))?;
             let known = known.get(&committed).copied();
             let position = Position {
                 partition: TopicPartition { topic_id: topic.topic_id, partition: committed.partition },
-                offset: committed.offset.max(Offset(0)),
+                offset: committed.offset,
                 with_timestamp: known.is_none_or(|known| known.timestamp.is_none()),
             };
             Some(Entry { committed, position, known })
@@ -282,7 +283,7 @@ mod tests {
     use vltava_peer::positions::LagInfo;
     use vltava_types::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionIndex, TimestampMs, TopicId};
 
-    use super::{Lags, Liveness, PartitionLag, Plan, liveness};
+    use super::{Lags, Liveness, PartitionLag, Plan, TopicLag, liveness};
 
     const TOPIC: TopicId = TopicId(vltava_types::Uuid([1; 16]));
 
@@ -380,6 +381,15 @@ mod tests {
         let before = lag(7, info(10, Some(4_000)));
         assert_eq!(poll(7, Some(before.clone()), None).1, Lags { partitions: vec![before.clone()], unknown: 0 });
         assert_eq!(poll(8, Some(before), None).1, Lags { partitions: vec![], unknown: 1 });
+    }
+
+    #[test]
+    fn only_an_offset_that_is_not_negative_has_a_lag() {
+        for (offset, records) in [(i64::MIN, None), (-1, None), (0, Some(10)), (i64::MAX, Some(0))] {
+            let plan = Plan::new(&[group(vec![committed(TOPIC, 0, offset)])], &image(), &Lags::default());
+            let lags = plan.into_lags(&BTreeMap::from([(0, info(10, None))]));
+            assert_eq!((lags.by_topic().first().map(TopicLag::records), lags.unknown), (records, 0), "{offset}");
+        }
     }
 
     #[test]
