@@ -1,4 +1,4 @@
-"""Run in order. The last test fails on purpose."""
+"""Run in order. The last two tests fail on purpose."""
 
 import base64
 import gc
@@ -6,6 +6,7 @@ import socket
 import ssl
 import time
 import urllib.request
+from unittest.mock import Mock
 
 import pytest
 from confluent_kafka.admin import AdminClient
@@ -58,7 +59,22 @@ def test_the_next_test_gets_the_recovered_cluster(vltava):
     assert partition_counts(vltava).items() >= {"orders": 2, "payments": 3, "applied": 4}.items()
 
 
+@pytest.fixture
+def fake():
+    return Mock(spec=Cluster)
+
+
 @pytest.mark.vltava(brokers=1)
-def test_fails_on_purpose(vltava):
+def test_fails_on_purpose(vltava, fake):
     vltava.brokers[0].kill()
     pytest.fail("on purpose")
+
+
+@pytest.fixture
+def application(vltava):
+    pytest.fail("on purpose")
+
+
+@pytest.mark.vltava(brokers=1)
+def test_a_fixture_fails_on_purpose(application):
+    pytest.fail("the fixture has not failed")

@@ -10,6 +10,9 @@ import pytest
 
 from . import Cluster, ClusterError
 
+#: The cluster of the fixture `vltava`, by test. If a fixture that uses it fails, the test's arguments lack it.
+_clusters: dict[object, Cluster] = {}
+
 
 def pytest_configure(config: pytest.Config) -> None:
     arguments = "brokers, settings, timeout, topics, secure, apply, shared"
@@ -21,9 +24,14 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
     """Adds the logs of every cluster among the fixtures of a failed test to its report."""
     report = (yield).get_result()
     if report.failed:
-        for cluster in {it for it in (getattr(item, "funcargs", None) or {}).values() if isinstance(it, Cluster)}:
+        fixtures = [_clusters.get(item), *(getattr(item, "funcargs", None) or {}).values()]
+        # `isinstance` would accept a mock, and evaluate a lazy object.
+        clusters: set[Any] = {it for it in fixtures if issubclass(type(it), Cluster)}
+        for cluster in clusters:
             with suppress(ClusterError):
                 report.sections.append(("Vltava's brokers", cluster.logs()))
+    if report.when == "teardown":
+        _clusters.pop(item, None)
 
 
 @pytest.fixture(scope="session")
@@ -44,6 +52,7 @@ def vltava(request: pytest.FixtureRequest, _vltava_shared_clusters: dict[str, Cl
     positional, named = (mark.args, dict(mark.kwargs)) if mark else ((), {})
     if not named.pop("shared", False):
         with Cluster(*positional, **named) as cluster:
+            _clusters[request.node] = cluster
             yield cluster
         return
     topics = named.pop("topics", None) or {}
@@ -52,7 +61,7 @@ def vltava(request: pytest.FixtureRequest, _vltava_shared_clusters: dict[str, Cl
     key = json.dumps(arguments.arguments, sort_keys=True, default=str)
     if key not in _vltava_shared_clusters:
         _vltava_shared_clusters[key] = Cluster(*positional, **named)
-    cluster = _vltava_shared_clusters[key]
+    cluster = _clusters[request.node] = _vltava_shared_clusters[key]
     for topic in topics.items():
         cluster.create_topic(*topic)
     yield cluster
