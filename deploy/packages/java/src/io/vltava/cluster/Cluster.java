@@ -10,6 +10,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Properties;
+import java.util.Set;
 import java.util.stream.Collectors;
 
 /** A real, temporary Vltava cluster. It speaks the Kafka protocol, and its brokers can be killed. */
@@ -18,7 +19,7 @@ public final class Cluster {
     public record Login(String mechanism, String username, String password, String caFile) {}
 
     /** By their arguments. They end with this JVM. */
-    private static final Map<List<String>, Cluster> SHARED = new HashMap<>();
+    private static final Map<Set<String>, Cluster> SHARED = new HashMap<>();
 
     private final Supervisor supervisor;
     private final Map<?, ?> ready;
@@ -95,7 +96,8 @@ public final class Cluster {
     }
 
     static synchronized Cluster shared(VltavaTest options) {
-        return SHARED.compute(arguments(options), (key, old) -> old != null && old.isRunning() ? old : new Cluster(options));
+        return SHARED.compute(Set.copyOf(arguments(options)),
+                (key, old) -> old != null && old.isRunning() ? old : new Cluster(options));
     }
 
     void createTopics(VltavaTest options) {

@@ -17,6 +17,8 @@ import java.util.Map;
 
 /** {@code vltava cluster --control}, which answers each line with one line. It ends with this JVM at the latest. */
 final class Supervisor {
+    private static Path directory;
+    private static Process janitor;
     private static Path extracted;
 
     private final Process process;
@@ -95,8 +97,15 @@ final class Supervisor {
         return extracted.toString();
     }
 
-    private static Path temporaryFile(String suffix) throws IOException {
-        File file = Files.createTempFile("vltava-", suffix).toFile();
+    /** A JVM that is killed removes no files, so a shell does it when its input from this JVM ends. */
+    private static synchronized Path temporaryFile(String suffix) throws IOException {
+        if (janitor == null) {
+            directory = Files.createTempDirectory("vltava-");
+            directory.toFile().deleteOnExit();
+            String script = "trap '' HUP INT TERM; read line; rm -rf \"$0\"";
+            janitor = new ProcessBuilder("/bin/sh", "-c", script, directory.toString()).start();
+        }
+        File file = Files.createTempFile(directory, "vltava-", suffix).toFile();
         file.deleteOnExit();
         return file.toPath();
     }

@@ -23,6 +23,11 @@ class OptionsTest {
     static Cluster own;
     static Cluster shared;
 
+    static {
+        // As in a JVM that is killed, File.deleteOnExit then has no effect.
+        Runtime.getRuntime().addShutdownHook(new Thread(() -> Runtime.getRuntime().halt(0)));
+    }
+
     @Test
     @Order(1)
     @VltavaTest(topics = "orders")
