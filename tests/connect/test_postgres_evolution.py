@@ -3,7 +3,7 @@
 import json
 
 import pytest
-from change_tables import debezium_sink
+from change_tables import UUID, capture, debezium_sink, unwrap
 from records import write_pairs
 from test_postgres import expect_rows
 
@@ -63,6 +63,38 @@ def test_only_the_sinks_own_tables_are_relaxed_and_widened(make_worker, cluster,
     for table in others:
         assert "would not keep the string" in worker.wait_for_failure(table)["trace"]
         assert database.sql(f"SELECT id, pg_typeof(id), pg_typeof(postcode) FROM {table}") == "1|integer|integer"
+
+
+def test_a_text_key_keeps_the_count_of_days_that_earlier_releases_wrote(make_worker, cluster, database, name):
+    database.sql(f"""CREATE TABLE {name} (day text PRIMARY KEY, v integer);
+        INSERT INTO {name} VALUES ('20000', 1), ('20001', 1)""")
+    day = {"field": "day", "type": "int32", "name": "io.debezium.time.Date"}
+
+    def struct(*fields, **row):
+        return json.dumps({"schema": {"type": "struct", "fields": fields}, "payload": row}).encode()
+
+    value = struct(day, {"field": "v", "type": "int32"}, day=20000, v=2)
+    write_pairs(cluster, name, [(struct(day, day=20000), value), (struct(day, day=20001), None)])
+    make_worker().start(evolving(database, name, name))
+    expect_rows(database, f"SELECT * FROM {name}", "20000|2")
+
+
+def test_captured_text_is_not_respelled_and_a_reread_column_is_no_gap(make_worker, database, name):
+    own, other, columns = f"{name}_own", f"{name}_other", "id integer PRIMARY KEY, price double precision, token uuid"
+    database.sql(f"""CREATE TABLE {name} (id integer PRIMARY KEY, price numeric, token uuid);
+        INSERT INTO {name} VALUES (1, 1.10, '{UUID}');
+        CREATE TABLE {own} ({columns}); CREATE TABLE {other} ({columns}); COMMENT ON TABLE {other} IS 'Ours'""")
+    worker, topic = make_worker().start(), f"{name}.public.{name}"
+    worker.create(capture(database, name, name) | {"decimal.handling.mode": "string"})
+    worker.create(evolving(database, topic, own) | unwrap())
+    worker.create(evolving(database, topic, other))
+    for table in (own, other):
+        expect_rows(database, f"SELECT * FROM {table}", f"1|1.1|{UUID}")
+    database.sql(f"""ALTER TABLE {name} ALTER token TYPE text, ADD points integer DEFAULT 7;
+        INSERT INTO {name} VALUES (2, 2.50, '{UUID.upper()}')""")
+    assert "would not keep the string" in worker.wait_for_failure(other)["trace"]
+    expect_rows(database, f"SELECT * FROM {own} ORDER BY id", f"1|1.1|{UUID}|7\n2|2.5|{UUID.upper()}|7")
+    assert [worker.task(connector)["gaps"] for connector in (name, own, other)] == [0, 0, 0]
 
 
 @pytest.mark.long

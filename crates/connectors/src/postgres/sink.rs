@@ -14,6 +14,7 @@ pub(super) mod moved_rows;
 pub(super) mod parameters;
 pub(super) mod placeholder;
 pub(super) mod selection;
+pub(super) mod spelling;
 pub(super) mod sql;
 pub(super) mod statement;
 
@@ -24,7 +25,6 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use futures::future::{MaybeDone, maybe_done, try_join_all};
-use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
 use vltava_connect_api::change_event::{self, NEW_KEY, OLD_KEY};
 use vltava_connect_api::{Config, ConfigError, Kind, Record, Setting, Sink, SinkError};
@@ -38,7 +38,7 @@ use super::values::zones;
 use destination::{Catalog, Column, Destination};
 use evolution::Change;
 use flavor::{CONFLUENT, Flavor};
-use losses::{Loss, Losses, UnfilledColumns};
+use losses::{Loss, Losses};
 use moved_rows::{MovedRows, OldRow};
 use parameters::{Parameter, Rules};
 use statement::{Action, Cell, Plan, Planner};
@@ -98,7 +98,6 @@ struct Session {
     /// The unchecked types that a warning has named.
     reported_types: HashSet<String>,
     gaps: Vec<String>,
-    unfilled_columns: UnfilledColumns,
     moved_rows: MovedRows,
 }
 
@@ -246,7 +245,6 @@ impl Sink for PostgresSink {
             unreported_fields,
             reported_types: HashSet::new(),
             gaps,
-            unfilled_columns: UnfilledColumns::default(),
             moved_rows: MovedRows::new(self.options.moved_rows_retention),
         });
         Ok(())
@@ -285,10 +283,7 @@ impl Sink for PostgresSink {
     }
 
     fn take_gaps(&mut self) -> Vec<String> {
-        let others = self
-            .session
-            .iter_mut()
-            .flat_map(|session| session.gaps.drain(..).chain(session.unfilled_columns.take_due(Instant::now())));
+        let others = self.session.iter_mut().flat_map(|session| session.gaps.drain(..));
         self.losses.take().chain(others).collect()
     }
 }
@@ -335,7 +330,7 @@ impl Session {
                 Ok(Step::Wait) => break,
                 Ok(Step::Alter(..)) | Err(SinkError::Rejected { .. }) if count > 0 => break,
                 Ok(Step::Alter(alteration)) => {
-                    self.alter(options, alteration, &records[0]).await?;
+                    self.alter(options, alteration).await?;
                     self.forget();
                     return Ok(Done::default());
                 }
@@ -354,7 +349,7 @@ impl Session {
     }
 
     /// Does nothing if the table has changed meanwhile.
-    async fn alter(&mut self, options: &Options, alteration: Alteration, record: &Record) -> Result<(), SinkError> {
+    async fn alter(&mut self, options: &Options, alteration: Alteration) -> Result<(), SinkError> {
         let Alteration { table, statements, needs_lock, gap } = alteration;
         let (change, client) = (statements.join("; "), &self.connection.client);
         let classify = |error: tokio_postgres::Error| {
@@ -389,11 +384,7 @@ impl Session {
             _ = client.batch_execute("ROLLBACK").await;
             return outcome.map(drop);
         }
-        if let Some(gap) = gap {
-            // The task may stop before the gap is due.
-            tracing::warn!("{gap}");
-            self.unfilled_columns.add(table, gap, record, Instant::now());
-        }
+        self.gaps.extend(gap);
         if self.last_change.replace(change.clone()).as_ref() == Some(&change) {
             return Err(anyhow!("this statement had no effect: {change}").into());
         }
@@ -483,7 +474,9 @@ impl Session {
         });
         if options.alters_tables {
             match self.evolve(options, &plan, destination).await {
-                Ok(None) => self.unfilled_columns.on_record(&table, record),
+                Ok(None) => {
+                    evolution::make_readable(&mut plan, destination, options.creates_tables).map_err(rejected)?
+                }
                 // The records before this one are written first.
                 _ if index > 0 => return Ok(Step::Wait),
                 Ok(Some(alteration)) => return Ok(Step::Alter(alteration)),

@@ -19,10 +19,10 @@ use super::table::{Table, Template};
 use crate::cdc::machine::position::Lsn;
 use crate::cdc::values::hex::uuid;
 use crate::cdc::values::schemas::fill;
+use crate::postgres::sender::{self, CONNECTOR};
 
 /// The release of Debezium whose format the records have.
 const FORMAT_VERSION: &str = "3.7.1.Final";
-const CONNECTOR: &str = "postgresql";
 
 /// The parts of the `source` block that describe the current message or snapshot row.
 #[derive(Default)]
@@ -58,8 +58,8 @@ impl Events {
         let context = [
             ("__debezium.context.connectorLogicalName", options.naming.prefix.clone()),
             ("__debezium.context.taskId", "0".to_owned()),
-            ("__debezium.context.connectorName", CONNECTOR.to_owned()),
-            ("__debezium.context.runId", uuid(random::bytes(), 4)),
+            (sender::CONNECTOR_NAME, CONNECTOR.to_owned()),
+            (sender::RUN_ID, sender::sign(&uuid(random::bytes(), 4), options.modes.has_string_decimals())),
         ];
         let context = context
             .into_iter()

@@ -108,6 +108,10 @@ impl Modes {
         })
     }
 
+    pub(crate) fn has_string_decimals(self) -> bool {
+        self.decimal == DecimalMode::String
+    }
+
     /// `None` if the column is left out.
     pub(crate) fn codec(&self, types: &Types, oid: u32, modifier: i32) -> Option<Codec> {
         // The type was dropped after the change was made. It was most likely an enum.

@@ -5,6 +5,7 @@ use vltava_connect_api::{Schema, Type, Value};
 use super::destination::MARK;
 use super::evolution::Change;
 use super::statement::{Cell, Plan, columns};
+use crate::postgres::sender::Sender;
 use crate::postgres::values::logical;
 
 impl Plan<'_> {
@@ -40,11 +41,15 @@ impl Plan<'_> {
 
     /// The gap that new columns leave in a table with rows. A schema's default cannot fill it: it may have been set after
     /// the column was added, and it is zero for an expression.
+    ///
+    /// Vltava's change capture reads such a table again, or reports the gap itself. It keeps either in its offset.
     pub(crate) fn unfilled_columns(&self, changes: &[Change], is_missing: impl Fn(&str) -> bool) -> Option<String> {
         // A required column that replaces another may be renamed. Any other has usually been filled by updates.
         let may_be_renamed = changes.iter().any(|change| matches!(change, Change::Relax { .. }));
         let has_values = |schema: &Schema| schema.default.is_some() || (may_be_renamed && !schema.optional);
-        let is_filled = |cell: &&Cell<'_>| cell.is_captured && cell.schema.is_some_and(has_values);
+        let is_filled = |cell: &&Cell<'_>| {
+            cell.is_captured && !matches!(cell.sender, Sender::Vltava { .. }) && cell.schema.is_some_and(has_values)
+        };
         let names = self.cells.iter().filter(is_filled).map(|cell| cell.column.as_str());
         let names: Vec<_> = names.filter(|name| is_missing(name)).collect();
         (!names.is_empty()).then(|| {

@@ -4,14 +4,17 @@
 //! have chosen a narrower type on purpose, so a column usually widens only for a value that it cannot hold. Nothing is
 //! dropped or renamed.
 
+use std::borrow::Cow;
+
+use anyhow::Context as _;
 use serde::de::IgnoredAny;
 use vltava_connect_api::Value;
 use vltava_connect_api::number::Number;
 
 use super::destination::{Column, Destination, Origin, Scalar, Shape};
 use super::parameters::Rules;
+use super::spelling;
 use super::statement::{Action, Cell, Plan};
-use crate::postgres::values::calendar::Moment;
 use crate::postgres::values::logical;
 
 /// In each list, a type holds all values of those before it.
@@ -37,15 +40,7 @@ pub(crate) enum Change {
 
 /// `creates_tables` tells whether the sink's settings let it create tables.
 pub(crate) fn changes(plan: &Plan<'_>, table: &Destination, rules: &Rules, creates_tables: bool) -> Vec<Change> {
-    let is_marked = table.origin == Origin::Marked;
-    // Earlier releases did not mark their tables, and they declared `NOT NULL` and narrow types only from schemas.
-    let may_be_unmarked = || {
-        table.origin == Origin::Plain
-            && creates_tables
-            && plan.cells.iter().any(|cell| cell.schema.is_some())
-            && table.columns.values().all(|column| !column.has_default && created_type(column).is_some())
-    };
-    let is_own = is_marked || may_be_unmarked();
+    let (is_own, is_marked) = (is_own(plan, table, creates_tables), table.origin == Origin::Marked);
     let relax = |(name, column): (&String, &Column)| {
         (column.is_required && !column.is_key).then(|| Change::Relax { column: name.clone() })
     };
@@ -74,6 +69,39 @@ pub(crate) fn changes(plan: &Plan<'_>, table: &Destination, rules: &Rules, creat
     changes
 }
 
+/// Lets the text columns of an own table get the meaning of Debezium's logical types, since a column stays text when
+/// the source's becomes a date. Keys and other tables get the count or the struct, which their stored rows must match.
+pub(crate) fn make_readable(plan: &mut Plan<'_>, table: &Destination, creates_tables: bool) -> anyhow::Result<()> {
+    let is_text = |column: &Column| matches!(column.scalar, Scalar::Text { .. }) && !column.is_key;
+    for index in plan.key_count..plan.cells.len() {
+        let cell = &plan.cells[index];
+        if let Some(schema) = cell.schema
+            && !matches!(*cell.value, Value::Null | Value::String(_))
+            && table.columns.get(&cell.column).is_some_and(is_text)
+            && is_own(plan, table, creates_tables)
+            && let Some(value) =
+                logical::readable(&cell.value, schema).with_context(|| format!("column {}", cell.column))?
+        {
+            let cell = &mut plan.cells[index];
+            (cell.value, cell.schema) = (Cow::Owned(value), None);
+        }
+    }
+    Ok(())
+}
+
+fn is_own(plan: &Plan<'_>, table: &Destination, creates_tables: bool) -> bool {
+    match table.origin {
+        Origin::Marked => true,
+        // Earlier releases did not mark their tables, and they declared `NOT NULL` and narrow types only from schemas.
+        Origin::Plain => {
+            creates_tables
+                && plan.cells.iter().any(|cell| cell.schema.is_some())
+                && table.columns.values().all(|column| !column.has_default && created_type(column).is_some())
+        }
+        Origin::Foreign => false,
+    }
+}
+
 fn widening(cell: &Cell<'_>, column: &Column, rules: &Rules, is_marked: bool) -> Option<Change> {
     let (from, declared) = (created_type(column)?, cell.sql_type());
     let to = common_type(&from, &declared);
@@ -84,7 +112,7 @@ fn widening(cell: &Cell<'_>, column: &Column, rules: &Rules, is_marked: bool) ->
     // Text holds anything, so one malformed record must not cost a column its type.
     let is_new_type = match cell.schema {
         Some(_) => cell.is_captured || is_marked,
-        None => cell.is_captured && is_text(&declared) && matches!(column.scalar, Scalar::Integer | Scalar::Boolean),
+        None => spelling::is_respelled(cell, column),
     };
     if is_text(&to) && !is_new_type {
         return None;
@@ -97,31 +125,14 @@ fn widening(cell: &Cell<'_>, column: &Column, rules: &Rules, is_marked: bool) ->
         && match column.scalar {
             Scalar::Json => is_text(&declared),
             // A wider number can wait until a value needs it. A view on the column would refuse the change.
-            Scalar::Integer | Scalar::Real => is_text(&to) && !is_text(&declared),
+            Scalar::Integer => is_text(&to) && !is_text(&declared),
+            // The sink has created it for floats, which never arrive as strings.
+            Scalar::Real => is_text(&to),
+            Scalar::Double => true,
             scalar => !is_text(&declared) || scalar == Scalar::Bytes,
         };
-    let is_respelled = cell.is_captured && is_text(&declared) && !keeps_spelling(&cell.value, column);
-    let must_widen = follows_source || is_respelled || !holds(cell, column, rules);
+    let must_widen = follows_source || !holds(cell, column, rules);
     must_widen.then(|| Change::Widen { column: cell.column.clone(), from, to })
-}
-
-/// Whether the content of a text column could be read back from this column, which keeps only its meaning.
-fn keeps_spelling(value: &Value, column: &Column) -> bool {
-    match (value, column.scalar) {
-        (Value::Array(items), _) => items.iter().all(|item| keeps_spelling(item, column)),
-        (Value::String(text), Scalar::Real | Scalar::Double) => {
-            text.parse::<f64>().is_ok_and(|number| number.to_string() == *text)
-        }
-        (Value::String(text), Scalar::Timestamp { .. }) => {
-            Moment::parse(text).is_some_and(|moment| moment.time.offset_seconds.unwrap_or(0) == 0)
-        }
-        (Value::String(text), Scalar::Date) => text.len() == "yyyy-mm-dd".len(),
-        (Value::String(_), Scalar::Interval { .. }) => false,
-        (Value::String(text), _) if column.type_name == "uuid" => {
-            text.split('-').map(str::len).eq([8, 4, 4, 4, 12]) && !text.contains(char::is_uppercase)
-        }
-        _ => true,
-    }
 }
 
 /// The column's type under the name that the sink creates it with. `None` if the sink never does.
@@ -199,30 +210,30 @@ mod tests {
 
     use tokio_postgres::types::Type as Sql;
     use vltava_connect_api::{Config, Data, Field, Record, Schema, Sink as _, Type};
+    use vltava_connect_converters::json;
+    use vltava_protocol::batch::RecordHeader;
 
     use super::*;
-    use crate::postgres::PostgresSink;
     use crate::postgres::sink::flavor::CONFLUENT;
     use crate::postgres::sink::statement::Planner;
+    use crate::postgres::{PostgresSink, sender};
 
     const CAPTURED: Option<&str> = Some("shop.public.t.Value");
     const DECLARED: Option<&str> = Some("com.example.T");
+    const UUID: &str = "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11";
+    const INSTANT: &str = "timestamp with time zone";
 
     /// The outcome of one field for a table with the required column `v`: the changes, or what `v` is given.
     /// `row` is the name of the record's schema, if it has one.
-    fn check(
-        origin: Origin,
-        row: Option<&str>,
-        sql_type: &str,
-        name: &str,
-        (schema, value): (Schema, Value),
-    ) -> String {
-        let config = Config::parse("connection.url=x").with_defaults(PostgresSink::SETTINGS).unwrap();
+    fn check(origin: Origin, row: Option<&str>, sql_type: &str, name: &str, field: (Schema, Value)) -> String {
+        outcome("", origin, sql_type, &record(row, name, field))
+    }
+
+    fn outcome(settings: &str, origin: Origin, sql_type: &str, record: &Record) -> String {
+        let config = Config::parse(&format!("connection.url=x vltava.unwrap.enable=true {settings}"));
+        let config = config.with_defaults(PostgresSink::SETTINGS).unwrap();
         let (planner, rules) = (Planner::new(&config, &CONFLUENT).unwrap(), Rules::new(&config).unwrap());
-        let fields = Type::Struct(vec![Field { name: name.into(), schema: Arc::new(schema) }]);
-        let schema = row.map(|row| Arc::new(Schema::new(fields).with_name(row.to_owned())));
-        let record = Record::new("t".into(), Data { schema, value: Value::object([(name.into(), value)]) });
-        let plan = planner.plan(&record, "t", |_| true).unwrap();
+        let mut plan = planner.plan(record, "t", |_| true).unwrap();
         let columns = [("\"v\"".to_owned(), column(sql_type))].into();
         let table = Destination { columns, origin, unchecked_types: BTreeSet::new() };
         let describe = |change| match change {
@@ -230,12 +241,32 @@ mod tests {
             Change::Relax { column } => format!("relax {column}"),
             Change::Widen { to, .. } => format!("widen to {to}"),
         };
-        let changes: Vec<_> = changes(&plan, &table, &rules, true).into_iter().map(describe).collect();
+        let changes = changes(&plan, &table, &rules, true);
+        let gap = plan.unfilled_columns(&changes, |name| !table.columns.contains_key(name)).map(|_| "gap".to_owned());
+        let changes: Vec<_> = changes.into_iter().map(describe).chain(gap).collect();
+        make_readable(&mut plan, &table, true).unwrap();
         match rules.parameter(&plan.cells[0], &table.columns["\"v\""]) {
             _ if !changes.is_empty() => changes.join(", "),
             Ok(parameter) => format!("write {}", parameter.text().unwrap_or("null")),
             Err(_) => "refuse".to_owned(),
         }
+    }
+
+    fn record(row: Option<&str>, name: &str, (schema, value): (Schema, Value)) -> Record {
+        let fields = Type::Struct(vec![Field { name: name.into(), schema: Arc::new(schema) }]);
+        let schema = row.map(|row| Arc::new(Schema::new(fields).with_name(row.to_owned())));
+        Record::new("t".into(), Data { schema, value: Value::object([(name.into(), value)]) })
+    }
+
+    /// Without a schema.
+    fn event(connector: &str, text: &str) -> Record {
+        let event = format!(r#"{{"op": "c", "after": {{"v": "{text}"}}, "source": {{"connector": "{connector}"}}}}"#);
+        Record::new("t".into(), Data { schema: None, value: json::from_text(&event, None).unwrap() })
+    }
+
+    fn from_vltava(record: Record, has_string_decimals: bool) -> Record {
+        let value = Some(format!("{:?}", sender::sign(UUID, has_string_decimals)).into());
+        record.with_headers(vec![RecordHeader { key: sender::RUN_ID.into(), value }])
     }
 
     fn column(sql_type: &str) -> Column {
@@ -244,7 +275,11 @@ mod tests {
             "integer" => Sql::INT4,
             "bigint" => Sql::INT8,
             "real" => Sql::FLOAT4,
-            "numeric" => Sql::NUMERIC,
+            "double precision" => Sql::FLOAT8,
+            "numeric" | "numeric(9,2)" => Sql::NUMERIC,
+            "time without time zone" => Sql::TIME,
+            "inet" => Sql::INET,
+            "macaddr" => Sql::MACADDR,
             "boolean" => Sql::BOOL,
             "bytea" => Sql::BYTEA,
             "date" => Sql::DATE,
@@ -255,7 +290,8 @@ mod tests {
             "text" => Sql::TEXT,
             other => panic!("add {other}"),
         };
-        let mut column = Column::new(element.oid(), element.oid(), -1, sql_type.ends_with("[]").into());
+        let modifier = if sql_type == "numeric(9,2)" { (9 << 16 | 2) + 4 } else { -1 };
+        let mut column = Column::new(element.oid(), element.oid(), modifier, sql_type.ends_with("[]").into());
         (column.sql_type, column.type_name, column.is_required) = (sql_type.into(), element.name().into(), true);
         column
     }
@@ -277,7 +313,7 @@ mod tests {
     }
 
     fn array((schema, value): (Schema, Value)) -> (Schema, Value) {
-        (Schema::new(Type::Array(Arc::new(schema))), Value::Array(vec![value, Value::Null]))
+        (Schema::new(Type::Array(Arc::new(schema.with_optional(true)))), Value::Array(vec![value, Value::Null]))
     }
 
     #[test]
@@ -301,7 +337,6 @@ mod tests {
             ("uuid", text("a"), "widen to text"),
             ("uuid", text("D41D8CD98F00B204E9800998ECF8427E"), "widen to text"),
             ("real", text("1.50"), "widen to text"),
-            ("real", text("1.5"), "write 1.5"),
             ("date", text("20260101"), "widen to text"),
             ("interval", text("24 hours"), "widen to text"),
             ("timestamp with time zone", text("2026-01-01T02:00:00+02:00"), "widen to text"),
@@ -350,7 +385,7 @@ mod tests {
             ("integer", "-10115", true, true),
             ("numeric", "0.50", true, true),
             ("boolean", "false", true, true),
-            ("interval", "0", true, true),
+            ("interval", "0", false, true),
             ("integer", " 7", false, true),
             ("integer", "1.0", false, true),
             ("numeric", "12E3", false, true),
@@ -371,12 +406,126 @@ mod tests {
     }
 
     #[test]
-    fn a_text_column_gets_the_meaning_of_a_logical_type() {
-        let written = |field| check(Origin::Foreign, CAPTURED, "text", "v", field);
-        assert_eq!(written(timestamp(1)), "write 1970-01-01T00:00:00.000001");
-        assert_eq!(written((Schema::logical(Type::Int32, "io.debezium.time.Date"), Value::Int(1))), "write 1970-01-02");
+    fn text_that_a_column_would_respell_widens_an_own_table_and_is_refused_by_another() {
+        for (sql_type, given) in [
+            ("bigint", "-0"),
+            ("boolean", "t"),
+            ("double precision", "1.10"),
+            ("double precision", "1e3"),
+            ("double precision", "inf"),
+            ("real", "1234567"),
+            ("numeric", "-0.0"),
+            ("numeric", "1."),
+            ("uuid", &UUID.to_uppercase()),
+            ("uuid", &UUID.replace('-', "")),
+            ("date", "2026/01/01"),
+            ("time without time zone", "9:30"),
+            (INSTANT, "2026-01-01T02:00:00+02:00"),
+            (INSTANT, "2026-01-01"),
+            ("interval", "24 hours"),
+            ("interval", "14 mons"),
+            ("inet", "::FFFF"),
+            ("macaddr", "08-00-2b-01-02-03"),
+        ] {
+            for record in [record(CAPTURED, "v", text(given)), event("postgresql", given)] {
+                assert_eq!(outcome("", Origin::Marked, sql_type, &record), "widen to text", "{given}");
+                assert_eq!(outcome("", Origin::Foreign, sql_type, &record), "refuse", "{given}");
+                assert_ne!(outcome("vltava.coercion.enable=true", Origin::Foreign, sql_type, &record), "refuse");
+            }
+            assert_eq!(check(Origin::Plain, CAPTURED, sql_type, "v", text(given)), "widen to text", "{given}");
+            assert_eq!(check(Origin::Foreign, CAPTURED, &format!("{sql_type}[]"), "v", array(text(given))), "refuse");
+            for row in [DECLARED, None] {
+                assert_ne!(check(Origin::Foreign, row, sql_type, "v", text(given)), "refuse", "{given}");
+            }
+        }
+    }
+
+    #[test]
+    fn strings_pass_as_the_column_prints_them_and_as_connectors_write_its_type() {
+        for (sql_type, given) in [
+            ("double precision", "1.1"),
+            ("double precision", "1e+20"),
+            ("double precision", "-Infinity"),
+            ("real", "1.5e-05"),
+            ("numeric", "1.10"),
+            ("numeric", "NAN"),
+            ("numeric(9,2)", "1.1"),
+            ("uuid", UUID),
+            ("date", "0044-03-15 BC"),
+            ("time without time zone", "09:30:00.500Z"),
+            (INSTANT, "2026-01-01T00:00:00.120000Z"),
+            (INSTANT, "2026-01-01 00:00:00+00"),
+            (INSTANT, "infinity"),
+            ("interval", "P1Y-2M3DT4H5M6.5S"),
+            ("interval", "1 year 2 mons"),
+            ("interval", "-1 days +100:05:06.7"),
+            ("inet", "10.0.0.0/8"),
+            ("macaddr", "08:00:2b:01:02:03"),
+        ] {
+            assert!(check(Origin::Plain, CAPTURED, sql_type, "v", text(given)).starts_with("write"), "{given}");
+            assert!(outcome("", Origin::Marked, sql_type, &event("postgresql", given)).starts_with("write"), "{given}");
+        }
+    }
+
+    #[test]
+    fn strings_of_other_types_are_not_taken_for_text() {
+        let named = |name: &str| Schema::logical(Type::String, &format!("io.debezium.{name}"));
+        let propagated = Schema::new(Type::String).with_parameter("__debezium.source.column.type", "NUMERIC");
+        let (upper_case, offset) = (UUID.to_uppercase(), "2026-01-01T02:00:00+02:00");
+        for (sql_type, schema, given) in [
+            ("uuid", named("data.Uuid"), &*upper_case),
+            (INSTANT, named("time.ZonedTimestamp"), offset),
+            ("boolean", named("data.Enum"), "no"),
+            ("json", named("data.Json"), "[1,  2]"),
+            ("double precision", propagated, "1.10"),
+        ] {
+            let field = (schema, Value::String(given.into()));
+            assert_ne!(check(Origin::Foreign, CAPTURED, sql_type, "v", field), "refuse", "{given}");
+        }
+        assert_ne!(outcome("", Origin::Foreign, "uuid", &event("sqlserver", &upper_case)), "refuse");
+        assert_ne!(outcome("", Origin::Foreign, INSTANT, &event("sqlserver", offset)), "refuse");
+    }
+
+    #[test]
+    fn vltavas_capture_tells_whether_a_string_may_be_a_decimal() {
+        for (sql_type, given) in [("double precision", "1.10"), ("integer", "5.00"), ("numeric(9,2)", "1.1")] {
+            let sent = |is_decimal| from_vltava(record(CAPTURED, "v", text(given)), is_decimal);
+            assert_ne!(outcome("", Origin::Foreign, sql_type, &sent(true)), "refuse", "{sql_type}");
+            assert_eq!(outcome("", Origin::Foreign, sql_type, &sent(false)), "refuse", "{sql_type}");
+        }
+        let decimal = from_vltava(record(CAPTURED, "v", text("1.10")), true);
+        assert_eq!(outcome("", Origin::Plain, "real", &decimal), "write 1.10");
+        assert_eq!(outcome("", Origin::Marked, "real", &decimal), "widen to text");
+    }
+
+    #[test]
+    fn a_new_column_with_a_default_is_a_gap_unless_the_source_repairs_it() {
+        let record = record(CAPTURED, "w", (Schema::new(Type::Int64).with_default(Some(Value::Int(7))), Value::Int(1)));
+        assert_eq!(outcome("", Origin::Foreign, "bigint", &record), r#"add "w" bigint, gap"#);
+        assert_eq!(outcome("", Origin::Foreign, "bigint", &from_vltava(record, false)), r#"add "w" bigint"#);
+    }
+
+    #[test]
+    fn keys_and_other_tables_keep_the_released_text_of_a_logical_type() {
+        let date = (Schema::logical(Type::Int32, "io.debezium.time.Date"), Value::Int(20000));
         let decimal = Value::object([("scale".into(), Value::Int(1)), ("value".into(), Value::Bytes(vec![15].into()))]);
-        let schema = Schema::logical(Type::Struct(Vec::new()), "io.debezium.data.VariableScaleDecimal");
-        assert_eq!(written((schema, decimal)), "write 1.5");
+        let fields = [("scale", Type::Int32), ("value", Type::Bytes)];
+        let fields = fields.map(|(name, kind)| Field { name: name.into(), schema: Arc::new(Schema::new(kind)) });
+        let decimal = (Schema::logical(Type::Struct(fields.into()), "io.debezium.data.VariableScaleDecimal"), decimal);
+        let bits = (Schema::logical(Type::Bytes, "io.debezium.data.Bits"), Value::Bytes(vec![5].into()));
+        for (field, released, readable) in [
+            (date.clone(), "20000", "2024-10-04"),
+            (timestamp(1), "1", "1970-01-01T00:00:00.000001"),
+            (decimal, r#"{"scale":1,"value":"Dw=="}"#, "1.5"),
+            (bits, r"\x05", "101"),
+            (array(date), "[20000,null]", r#"["2024-10-04",null]"#),
+        ] {
+            let record = record(CAPTURED, "v", field);
+            assert_eq!(outcome("", Origin::Foreign, "text", &record), format!("write {released}"));
+            for origin in [Origin::Marked, Origin::Plain] {
+                assert_eq!(outcome("pk.mode=record_value", origin, "text", &record), format!("write {released}"));
+                assert_eq!(outcome("", origin, "text", &record), format!("write {readable}"));
+            }
+        }
     }
 }

@@ -2,14 +2,9 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::time::Duration;
 
-use tokio::time::Instant;
 use vltava_connect_api::Record;
 use vltava_connect_api::change_event::{Envelope, Operation};
-
-/// How long new columns may wait for the snapshot that Vltava's change capture starts after a migration.
-const SNAPSHOT_WAIT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Loss {
@@ -28,16 +23,6 @@ pub(crate) struct Losses {
     /// Since the last report: how many records, and the position of the first.
     counts: BTreeMap<Loss, (usize, String)>,
     topics: HashMap<Arc<str>, Topic>,
-}
-
-/// The gaps that new columns leave in old rows. Such a gap is reported only if no snapshot begins to fill the rows.
-#[derive(Default)]
-pub(crate) struct UnfilledColumns(Vec<Unfilled>);
-
-struct Unfilled {
-    table: Arc<str>,
-    gap: String,
-    due: Instant,
 }
 
 struct Topic {
@@ -67,23 +52,6 @@ impl Losses {
 
     pub(crate) fn take(&mut self) -> impl Iterator<Item = String> + use<> {
         std::mem::take(&mut self.counts).into_iter().map(|(loss, (count, first))| loss.describe(count, &first))
-    }
-}
-
-impl UnfilledColumns {
-    /// Without envelopes, the sink could not recognize a snapshot, so the gap is due at once.
-    pub(crate) fn add(&mut self, table: Arc<str>, gap: String, record: &Record, now: Instant) {
-        let wait = if Envelope::of(&record.value).is_some() { SNAPSHOT_WAIT } else { Duration::ZERO };
-        self.0.push(Unfilled { table, gap, due: now + wait });
-    }
-
-    pub(crate) fn on_record(&mut self, table: &str, record: &Record) {
-        let is_read = || Envelope::of(&record.value).is_some_and(|envelope| envelope.operation == Operation::Read);
-        self.0.retain(|unfilled| *unfilled.table != *table || !is_read());
-    }
-
-    pub(crate) fn take_due(&mut self, now: Instant) -> Vec<String> {
-        self.0.extract_if(.., |unfilled| unfilled.due <= now).map(|unfilled| unfilled.gap).collect()
     }
 }
 
@@ -120,29 +88,4 @@ impl Loss {
 fn position(record: &Record) -> String {
     let (partition, offset) = (record.partition.unwrap_or(-1), record.offset.map_or(-1, |offset| offset.0));
     format!("topic {}, partition {partition}, offset {offset}", record.topic)
-}
-
-#[cfg(test)]
-mod tests {
-    use vltava_connect_api::Data;
-    use vltava_connect_converters::json;
-
-    use super::*;
-
-    fn event(operation: &str) -> Record {
-        let text = format!(r#"{{"op": "{operation}", "after": {{}}, "source": {{"connector": "postgresql"}}}}"#);
-        Record::new("t".into(), Data { schema: None, value: json::from_text(&text, None).unwrap() })
-    }
-
-    #[test]
-    fn new_columns_are_a_gap_unless_a_snapshot_follows() {
-        let (mut unfilled, now) = (UnfilledColumns::default(), Instant::now());
-        unfilled.add("read".into(), "read".into(), &event("c"), now);
-        unfilled.add("updated".into(), "updated".into(), &event("c"), now);
-        unfilled.add("unwrapped".into(), "unwrapped".into(), &Record::new("t".into(), Data::default()), now);
-        assert_eq!(unfilled.take_due(now), ["unwrapped"]);
-        unfilled.on_record("read", &event("r"));
-        unfilled.on_record("updated", &event("u"));
-        assert_eq!(unfilled.take_due(now + SNAPSHOT_WAIT), ["updated"]);
-    }
 }

@@ -17,6 +17,7 @@ use vltava_connect_api::{Config, ConfigError, Kind, Schema, Setting, Type, Value
 use vltava_connect_converters::json;
 
 use super::destination::{Column, Scalar, Shape};
+use super::spelling;
 use super::statement::Cell;
 use crate::postgres::connection::driver::TimeZone;
 use crate::postgres::values::calendar::{Moment, TimeOfDay};
@@ -27,7 +28,7 @@ pub(crate) const COERCION: Setting = Setting::with_default(
     "vltava.coercion.enable",
     Kind::Boolean,
     "false",
-    "Whether PostgreSQL may round a value to its column, and read dates that are not in ISO 8601.",
+    "Whether PostgreSQL may round a value to its column, respell text, and read dates that are not in ISO 8601.",
 );
 pub(crate) const BYTEA_ENCODING: Setting = Setting::optional(
     "vltava.bytea.encoding",
@@ -97,15 +98,12 @@ impl Rules {
                 self.count(count, TimeType::of(cell.schema).unwrap_or(configured), scalar)
             }
             None => {
-                self.require(!cell.is_captured || keeps_captured_text(&cell.value, shape, scalar), REINTERPRETED)?;
                 let converted = logical::convert(&cell.value, cell.schema, &column.type_name)?;
-                // The schema does not describe converted elements, which a text column gets as JSON.
-                let is_described = shape != Shape::Single || !matches!(converted, Some(Value::Array(_)));
                 let converted = converted.or_else(|| unknown_type_text(cell, column));
-                let schema = cell.schema.filter(|_| is_described);
-                self.value(converted.as_ref().unwrap_or(&cell.value), schema, shape, scalar)
+                self.value(converted.as_ref().unwrap_or(&cell.value), cell.schema, shape, scalar)
             }
         }?;
+        self.require(count.is_some() || !spelling::is_respelled(cell, column), REINTERPRETED)?;
         match &parameter.text {
             Some(text) if !column.members.is_empty() && !self.coerces => {
                 Ok(map_members(text, column, &|text, member| self.literal(text, member.shape, member.scalar))?.into())
@@ -409,25 +407,6 @@ impl ToSql for Parameter {
 /// A plus sign or a leading zero, as in a telephone number or a postal code.
 fn has_ignored_prefix(text: &str) -> bool {
     matches!(text.trim_start_matches('-').as_bytes(), [b'+', ..] | [b'0', b'0'..=b'9', ..])
-}
-
-/// Change capture writes numbers and booleans in one form. A string in another form is the content of a text column.
-fn keeps_captured_text(value: &Value, shape: Shape, scalar: Scalar) -> bool {
-    match (value, scalar) {
-        (Value::Array(items), _) if shape == Shape::Array => {
-            items.iter().all(|item| keeps_captured_text(item, Shape::Single, scalar))
-        }
-        _ if shape != Shape::Single => true,
-        (Value::String(text), Scalar::Boolean) => matches!(text.as_str(), "true" | "false"),
-        (Value::String(text), Scalar::Integer | Scalar::ObjectId) => {
-            text.parse::<i64>().is_ok_and(|number| number.to_string() == *text)
-        }
-        (Value::String(text), Scalar::Numeric { .. } | Scalar::Real | Scalar::Double) => {
-            let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
-            Number::parse(text.trim_ascii()).is_none() || text.trim_start_matches('-').split('.').all(is_digits)
-        }
-        _ => true,
-    }
 }
 
 /// With `include.unknown.datatypes`, a captured value of a type that Debezium lacks is PostgreSQL's text, as bytes.

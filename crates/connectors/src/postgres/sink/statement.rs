@@ -12,6 +12,7 @@ use super::destination::Generated;
 use super::flavor::Flavor;
 use super::placeholder::Placeholder;
 use super::selection::Selection;
+use crate::postgres::sender::Sender;
 use crate::postgres::values::names::Case;
 
 pub(crate) const INSERT_MODE: Setting =
@@ -87,6 +88,7 @@ pub(crate) struct Cell<'a> {
     pub(crate) is_epoch_time: bool,
     /// Whether it belongs to a row of change capture.
     pub(crate) is_captured: bool,
+    pub(crate) sender: Sender,
     /// Whether the value is a placeholder, so that the column must keep the one that it has.
     pub(crate) is_unchanged: bool,
     /// Of its column, once the table is known.
@@ -248,7 +250,10 @@ impl Planner {
                     cells.push(Cell { is_unchanged: may_keep && self.placeholder.matches(&cell.value), ..cell });
                 }
             }
-            cells.iter_mut().for_each(|cell| cell.is_captured = is_captured);
+            if is_captured {
+                let sender = Sender::of(record);
+                cells.iter_mut().for_each(|cell| (cell.is_captured, cell.sender) = (true, sender));
+            }
         }
         let action = if is_delete { Action::Delete } else { self.action };
         let needed = if action == Action::Update { key_count + 1 } else { 1 };
@@ -363,6 +368,7 @@ impl Planner {
             schema,
             is_epoch_time,
             is_captured: false,
+            sender: Sender::Unknown,
             is_unchanged: false,
             generated: None,
         })

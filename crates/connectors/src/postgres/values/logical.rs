@@ -1,7 +1,7 @@
 //! Debezium's logical types as the values that PostgreSQL reads.
 //!
-//! A value is converted for a column of its own kind, and for text. Any other column takes it as its schema's base type,
-//! so a `bigint` column takes a timestamp's count and a `jsonb` column takes a struct.
+//! A value is converted only for a column of its own kind. Any other column takes it as its schema's base type, so a
+//! `bigint` column takes a timestamp's count and a `jsonb` column takes a struct.
 
 use std::fmt::Write as _;
 
@@ -47,12 +47,7 @@ pub(crate) fn convert(value: &Value, schema: Option<&Schema>, type_name: &str) -
     let name = schema.and_then(|schema| schema.name.as_deref()).unwrap_or_default();
     let text = match (value, type_name) {
         (Value::Null, _) => None,
-        (Value::Array(items), _) => return convert_items(items, schema, type_name),
-        // A string is its own text.
-        (Value::Int(_) | Value::Bytes(_) | Value::Object(_), "text" | "varchar" | "bpchar") => {
-            let Some(own) = schema.and_then(|schema| sql_type(schema, value)) else { return Ok(None) };
-            return convert(value, schema, own.split_once('(').map_or(&own, |(name, _)| name));
-        }
+        (Value::Array(items), _) => return convert_items(items, schema, |item, it| convert(item, Some(it), type_name)),
         (_, "date" | "time" | "timetz" | "timestamp" | "timestamptz" | "interval") => temporal(value, name)?,
         (Value::Object(fields), "numeric" | "money" | "float4" | "float8" | "int2" | "int4" | "int8")
             if name == "io.debezium.data.VariableScaleDecimal" =>
@@ -78,6 +73,17 @@ pub(crate) fn convert(value: &Value, schema: Option<&Schema>, type_name: &str) -
         _ => None,
     };
     Ok(text.map(Value::String))
+}
+
+/// The value as for a column of its own type, if it would otherwise be a count, bytes or a struct.
+pub(crate) fn readable(value: &Value, schema: &Schema) -> anyhow::Result<Option<Value>> {
+    match value {
+        Value::Array(items) => convert_items(items, Some(schema), readable),
+        Value::Int(_) | Value::Bytes(_) | Value::Object(_) if let Some(own) = sql_type(schema, value) => {
+            convert(value, Some(schema), own.split_once('(').map_or(&own, |(name, _)| name))
+        }
+        _ => Ok(None),
+    }
 }
 
 /// The type of a new column, if the schema is one of Debezium's own.
@@ -119,11 +125,15 @@ pub(crate) fn infinity(count: i64, time: TimeType) -> Option<&'static str> {
     }
 }
 
-fn convert_items(items: &[Value], schema: Option<&Schema>, type_name: &str) -> anyhow::Result<Option<Value>> {
+fn convert_items(
+    items: &[Value],
+    schema: Option<&Schema>,
+    convert: impl Fn(&Value, &Schema) -> anyhow::Result<Option<Value>>,
+) -> anyhow::Result<Option<Value>> {
     let Some(Type::Array(schema)) = schema.map(|schema| &schema.kind) else { return Ok(None) };
     let mut converted = None;
     for (index, item) in items.iter().enumerate() {
-        if let Some(item) = convert(item, Some(schema), type_name)? {
+        if let Some(item) = convert(item, schema)? {
             converted.get_or_insert_with(|| items.to_vec())[index] = item;
         }
     }
@@ -225,7 +235,7 @@ fn special_value(text: &str) -> Option<&'static str> {
 }
 
 /// Reads `PnYnMnDTnHnMnS`, where each number has its own sign.
-fn iso_interval(text: &str) -> Option<String> {
+pub(crate) fn iso_interval(text: &str) -> Option<String> {
     let parts: Vec<_> = text.strip_prefix('P')?.split(['Y', 'M', 'D', 'T', 'H', 'S']).collect();
     let [years, months, days, "", hours, minutes, seconds, ""] = parts[..] else { return None };
     let number = |text: &str| text.parse::<i64>().ok().map(i128::from);
