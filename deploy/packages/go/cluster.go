@@ -78,6 +78,11 @@ func Start(t testing.TB, options Options) *Cluster {
 	if options.Shared {
 		start, finish = sharedSupervisor, (*supervisor).recoverOrDiscard
 	}
+	if options.Apply != "" {
+		// `go test` reuses its last result unless a file that the test process itself has looked at has changed.
+		_, err := os.Stat(options.Apply)
+		check(t, err)
+	}
 	process, err := start(options.arguments())
 	check(t, err)
 	t.Cleanup(func() {
