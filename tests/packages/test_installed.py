@@ -69,7 +69,8 @@ def test_the_wheel_passes_the_example(project):
     (directory / "test_failover.py").write_text(example("python", "python"))
     shutil.copy(HERE / "python/test_options.py", directory)
     printed = run("venv/bin/pytest", "--strict-markers", "-Werror", code=1)
-    assert "1 failed, 5 passed in" in printed and "FAILED test_options.py::test_fails_on_purpose" in printed, printed
+    assert "1 failed, 5 passed, 1 error in" in printed, printed
+    assert "FAILED test_options.py::test_fails_on_purpose" in printed and printed.count("Vltava's brokers") == 2
     assert re.search(LOG_OF_A_KILLED_BROKER, printed)
     assert run("venv/bin/vltava", "--version").startswith("vltava ")
     assert readme("python") in next(directory.glob("venv/lib/*/*/vltava_cluster-*/METADATA")).read_text()
@@ -98,8 +99,18 @@ def test_the_options_of_the_npm_package(project):
     run("npm", "install", "--prefix=.", "--no-audit", "--no-fund", package("*.tgz"), *clients)
     shutil.copy(HERE / "node/options.test.mjs", directory)
     printed = run("node", "--test", "--test-reporter=tap", code=1)
-    assert "# pass 2" in printed and re.findall(r"not ok \d+ - (.*)", printed) == ["fails on purpose"], printed
-    assert re.search(LOG_OF_A_KILLED_BROKER, printed)
+    failed = re.findall(r"not ok \d+ - (.*)", printed)
+    assert "# pass 4" in printed and failed == ["times out on purpose", "fails on purpose"], printed
+    assert re.search(LOG_OF_A_KILLED_BROKER, printed) and "the end of the log of broker 3" in printed
+
+
+@pytest.mark.long
+def test_shared_clusters_do_not_accumulate_under_jest(project):
+    directory, run = project
+    run("npm", "install", "--prefix=.", "--no-audit", "--no-fund", package("*.tgz"), "jest@29.7.0")
+    for name in ["first", "second"]:
+        shutil.copy(HERE / "node/shared.jest.js", directory / f"{name}.test.js")
+    assert "2 passed" in run("node_modules/.bin/jest", "--runInBand")
 
 
 def test_the_npm_package_passes_the_example_under_yarn_4(project):
@@ -145,7 +156,7 @@ def maven_test(project, folder, examples):
 @pytest.mark.long
 def test_the_jar_passes_the_example(project):
     count, failed = maven_test(project, "plain", {"FailoverTest.java": example("java", "java")})
-    assert (count, set(failed)) == (6, {"failsOnPurpose", "failsToStart"}), failed
+    assert (count, set(failed)) == (6, {"failsOnPurpose", "failsToStart"}), "\n".join(failed.values())
     assert re.search(LOG_OF_A_KILLED_BROKER, failed["failsOnPurpose"])
     assert "vltava.unknown" in failed["failsToStart"]
 
@@ -154,7 +165,7 @@ def test_the_jar_passes_the_example(project):
 def test_the_jar_passes_the_example_for_spring_boot(project):
     source = f"package shop;\n{example('java', 'java', 1)}"
     count, failed = maven_test(project, "spring", {"shop/SpringFailoverTest.java": source})
-    assert (count, set(failed)) == (4, {"failsOnPurpose"}), failed
+    assert (count, set(failed)) == (4, {"failsOnPurpose"}), "\n".join(failed.values())
     assert failed["failsOnPurpose"].count("the end of the log of broker") == 3
 
 
@@ -172,3 +183,8 @@ def test_the_go_module_passes_the_example(project):
     failed = re.findall(r"--- FAIL: (\w+)", printed)
     assert (printed.count("--- PASS"), failed) == (3, ["TestFailsOnPurpose", "TestFailsToStart"]), printed
     assert re.search(LOG_OF_A_KILLED_BROKER, printed) and "vltava.unknown" in printed
+    # With a package as its argument, `go test` caches a success.
+    cached = ["go", "test", "-vet=off", "-run=TestTheSingleRegistryURL", "."]
+    run(*cached)
+    (directory / "cluster.yaml").write_text("tropics: []\n")
+    assert "tropics" in run(*cached, code=1)

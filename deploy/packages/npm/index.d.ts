@@ -65,14 +65,20 @@ export interface Cluster {
   stop(): Promise<void>;
 }
 
+/** An `AbortSignal`. Declared here, it needs neither the DOM's types nor those of Node.js. */
+interface Signal {
+  readonly aborted: boolean;
+}
+
 /** Starts the brokers and waits until they are ready. */
 export function startCluster(options?: ClusterOptions): Promise<Cluster>;
 
 /**
  * Runs `test` with a cluster, and prints the brokers' logs if it throws. Then it stops the cluster.
+ * If `signal` aborts, as a test's signal does at its timeout, that counts as a failure.
  * Calls with `shared` and the same options, except for `topics`, get the same cluster, which recovers after each.
  */
 export function withCluster<T>(
-  options: ClusterOptions & { shared?: boolean },
+  options: ClusterOptions & { shared?: boolean; signal?: Signal },
   test: (cluster: Cluster) => T | Promise<T>,
 ): Promise<T>;

@@ -71,11 +71,14 @@ class Supervisor {
   }
 }
 
-async function startCluster({ brokers: count = 3, settings = {}, timeoutSeconds = 60, topics = {}, secure, apply } = {}) {
+function argumentsOf({ brokers = 3, settings = {}, timeoutSeconds = 60, secure, apply }) {
   const overrides = Object.entries(settings).map(([name, value]) => `--override=${name}=${value}`);
-  const timeout = `--start-timeout=${Math.ceil(timeoutSeconds)}`;
   const optional = [secure && "--secure", apply && `--apply=${apply}`].filter(Boolean);
-  const supervisor = new Supervisor([`--brokers=${count}`, timeout, ...overrides, ...optional]);
+  return [`--brokers=${brokers}`, `--start-timeout=${Math.ceil(timeoutSeconds)}`, ...overrides, ...optional];
+}
+
+async function startCluster(options = {}) {
+  const supervisor = new Supervisor(argumentsOf(options));
   const ready = await supervisor.read();
   ready.warnings.forEach((warning) => process.emitWarning(warning));
   const brokers = ready.brokers.map((broker) => {
@@ -111,7 +114,7 @@ async function startCluster({ brokers: count = 3, settings = {}, timeoutSeconds 
     stop: () => supervisor.stop(),
   };
   try {
-    await createTopics(cluster, topics);
+    await createTopics(cluster, options.topics ?? {});
   } catch (error) {
     await cluster.stop();
     throw error;
@@ -123,27 +126,53 @@ async function createTopics(cluster, topics) {
   for (const [name, partitions] of Object.entries(topics)) await cluster.createTopic(name, partitions);
 }
 
-/** The promises of the shared clusters, by their options. */
+/** The promises of the shared clusters, by their arguments. */
 const sharedClusters = new Map();
 
-async function withCluster({ shared, topics = {}, ...options }, test) {
-  const sorted = (object) => Object.entries(object).sort();
-  const key = JSON.stringify(sorted({ ...options, settings: sorted(options.settings ?? {}) }));
-  if (shared && !sharedClusters.has(key)) sharedClusters.set(key, startCluster(options));
-  const cluster = await (shared ? sharedClusters.get(key) : startCluster(options));
+/** Jest loads this module again for each test file, in one process. All copies get the same `spawn`. */
+function stopSharedClustersOfEarlierFile() {
+  const slot = Symbol.for(__filename);
+  const earlier = spawn[slot];
+  spawn[slot] = sharedClusters;
+  if (!earlier || earlier === sharedClusters) return;
+  earlier.forEach((started) => started.then((cluster) => cluster.stop(), () => {}));
+  earlier.clear();
+}
+
+/** Replaces a cluster that has not started or does not recover. A test that has timed out may have left brokers down. */
+async function sharedCluster(options) {
+  stopSharedClustersOfEarlierFile();
+  const key = JSON.stringify(argumentsOf(options).sort());
+  const previous = sharedClusters.get(key) ?? Promise.reject();
+  const started = previous.then(recoverOrStop).catch(() => startCluster(options));
+  sharedClusters.set(key, started);
+  return started;
+}
+
+async function recoverOrStop(cluster) {
+  try {
+    await cluster.recover();
+    return cluster;
+  } catch (error) {
+    await cluster.stop();
+    throw error;
+  }
+}
+
+async function withCluster({ shared, signal, topics = {}, ...options }, test) {
+  const cluster = await (shared ? sharedCluster(options) : startCluster(options));
   try {
     await createTopics(cluster, topics);
-    return await test(cluster);
+    return await new Promise((resolve, reject) => {
+      signal?.throwIfAborted();
+      signal?.addEventListener("abort", () => reject(signal.reason));
+      Promise.resolve(test(cluster)).then(resolve, reject);
+    });
   } catch (error) {
     console.error(await cluster.logs().catch(String));
     throw error;
   } finally {
-    // The next test gets a new cluster instead of one that does not recover.
-    const discard = () => {
-      sharedClusters.delete(key);
-      return cluster.stop();
-    };
-    await (shared ? cluster.recover().catch(discard) : cluster.stop());
+    await (shared ? recoverOrStop(cluster).catch(() => {}) : cluster.stop());
   }
 }
 
