@@ -46,7 +46,7 @@ pub fn run(arguments: &ImportArguments, console: &mut Console<'_>) -> anyhow::Re
     let read = settings::read_from(arguments.file.as_deref(), &arguments.overrides);
     if arguments.check {
         print_refusals(&check::refusals(read, console)?, console)?;
-        return Ok(console.line("Nothing was changed. This node is ready for the switch.")?);
+        return Ok(console.line(READY)?);
     }
     let config = read?.config;
     if arguments.dry_run {
@@ -76,6 +76,9 @@ pub fn run(arguments: &ImportArguments, console: &mut Console<'_>) -> anyhow::Re
     }
     Ok(())
 }
+
+const READY: &str = "Nothing was changed. This node is ready for the switch, unless the service has its own `command:` or \
+                     `entrypoint:`. The check cannot see their settings; see \"A compose file\" in docs/start/import.md.";
 
 const REVERTED: &str = "This node's directories are Kafka's again, as of the switch. Later writes are not in them: no \
                         records, offsets, topics or other changes.\nRevert every node before you start Kafka, and restart \

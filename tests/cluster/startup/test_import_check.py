@@ -18,6 +18,10 @@ def check(kafka, **variables):
     return done.stdout
 
 
+def changes(said):
+    return [line for line in said.splitlines() if line.startswith("Changes: ")]
+
+
 @pytest.mark.parametrize(("kafka", "expected"), [
     ("", "needs the properties file of the running Kafka"),
     ("cat: cannot open server.properties", "needs the properties file of the running Kafka"),
@@ -27,6 +31,9 @@ def check(kafka, **variables):
     (KRAFT, "Refused: the import is not requested"),
     (KRAFT + "log.retention.hours=-1", "Refused: log.retention.hours was -1, and becomes 168"),
     (KRAFT + "num.partitions=6", "num.partitions was 6, and becomes 1. To keep it, set KAFKA_NUM_PARTITIONS=6."),
+    # A later line stands for an --override of Kafka's command.
+    (KRAFT + "log.retention.hours=168\nlog.retention.hours=-1", "Refused: log.retention.hours was -1"),
+    (KRAFT + "controller.quorum.voters=1@localhost:9093,2@b:9093", "Changes: controller.quorum.voters was"),
     (KRAFT, "Changes: broker.session.timeout.ms was 9000, and becomes 2000"),
     (KRAFT, "Changes: the balancer may move replicas"),
 ])
@@ -39,6 +46,22 @@ def test_settings_that_stay_and_secrets_are_not_shown():
                  KAFKA_BROKER_SESSION_TIMEOUT_MS="9000", KAFKA_VLTAVA_BALANCER_MODE="off")
     assert "KAFKA_CFG_BROKER_HEARTBEAT_INTERVAL_MS=2000" in said
     assert not any(text in said for text in ["num.partitions", "hunter2", "session.timeout", "balancer"]), said
+
+
+def test_a_node_that_runs_alone_needs_no_settings_for_its_quorum():
+    """As with Apache's image without variables."""
+    said = check(KRAFT + """
+        controller.quorum.voters=1@localhost:9093
+        controller.listener.names=CONTROLLER
+        listeners=PLAINTEXT://:9092,CONTROLLER://:9093
+        inter.broker.listener.name=PLAINTEXT
+        listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,\\
+            SASL_SSL:SASL_SSL
+        offsets.topic.replication.factor=1
+        transaction.state.log.replication.factor=1
+        transaction.state.log.min.isr=1
+    """)
+    assert changes(said) == changes(check(KRAFT))
 
 
 def test_a_directory_that_kafka_has_not_locked_is_an_old_copy(tmp_path):

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use vltava_broker::config::Values;
 use vltava_metadata::configs::{ConfigDef, broker_config, split_list};
 
 pub type Properties = BTreeMap<String, String>;
@@ -35,6 +36,10 @@ const MUST_STAY: [&str; 12] = [
 
 /// The import compares these with Kafka's directories.
 const IDENTITY: [&str; 3] = ["broker.id", "cluster.id", "node.id"];
+
+/// A node that runs alone lowers their defaults to 1.
+const REPLICA_COUNTS: [&str; 3] =
+    ["offsets.topic.replication.factor", "transaction.state.log.min.isr", "transaction.state.log.replication.factor"];
 
 /// What changes while neither side sets the name: the name, the change, and the value that avoids it.
 const UNSET: [(&str, &str, &str); 3] = [
@@ -102,6 +107,27 @@ pub fn set_log_dirs(properties: &mut Properties, log_dirs: &[PathBuf]) {
     let paths = Vec::from_iter(log_dirs.iter().map(|path| PathBuf::from_iter(path).display().to_string()));
     properties.remove("log.dir");
     properties.insert("log.dirs".to_owned(), paths.join(","));
+}
+
+/// Removes the settings with which Kafka runs alone, if this node does so without them. Apache's image has such defaults.
+pub fn remove_local_quorum(kafka: &mut Properties, ours: &Properties) {
+    let list = |name: &str| Values::new(kafka).list(name);
+    let is_local = matches!(list("controller.quorum.voters").as_slice(), [voter] if voter.contains("@localhost:"));
+    let quorum = ["controller.listener.names", "controller.quorum.bootstrap.servers", "controller.quorum.voters"];
+    if !is_local
+        || !list("process.roles").contains(&"controller".to_owned())
+        || quorum.iter().any(|it| ours.contains_key(*it))
+    {
+        return;
+    }
+    let controller_listeners = list("controller.listener.names");
+    let is_controller = |entry: &str| controller_listeners.iter().any(|name| entry.starts_with(&format!("{name}:")));
+    for name in ["listeners", "listener.security.protocol.map"] {
+        let Some(value) = kafka.get_mut(name) else { continue };
+        *value = Vec::from_iter(split_list(value).into_iter().filter(|entry| !is_controller(entry))).join(",");
+    }
+    let unused = quorum.into_iter().chain(["inter.broker.listener.name"]).chain(REPLICA_COUNTS);
+    unused.filter(|name| !ours.contains_key(*name)).for_each(|name| _ = kafka.remove(name));
 }
 
 /// A listener without a value of its own has the broker's.

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::io::{IsTerminal as _, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use rustix::fs::Access;
@@ -15,12 +16,16 @@ use vltava_cli::console::Console;
 use vltava_cli::properties;
 use vltava_host::fs;
 use vltava_storage::import::KafkaLock;
-use vltava_storage::{MetaProperties, StorageError};
+use vltava_storage::{METADATA_TOPIC_DIRECTORY, MetaProperties, StorageError};
 
 use super::changes::{self, Properties};
 use crate::settings;
 
 const MAX_INPUT_BYTES: u64 = 1024 * 1024;
+
+/// An idle quorum appends a record every 500 ms (KIP-835).
+const GROWTH_INTERVAL: Duration = Duration::from_millis(500);
+const GROWTH_ATTEMPTS: usize = 10;
 
 const RESCUE: &str = "Copy it to a new volume first, as \"Data outside a volume\" in docs/start/import.md describes";
 
@@ -47,6 +52,7 @@ pub fn refusals(read: anyhow::Result<ReadConfig>, console: &mut Console<'_>) -> 
     let mut ours = config.properties.clone();
     changes::set_log_dirs(&mut kafka, &log_dirs);
     changes::set_log_dirs(&mut ours, &config.log_dirs);
+    changes::remove_local_quorum(&mut kafka, &ours);
     let is_bitnami_style = settings::variables().any(|(name, _)| name.starts_with("KAFKA_CFG_"));
     let prefix = if is_bitnami_style { "KAFKA_CFG_" } else { "KAFKA_" };
     let changes = changes::between(&kafka, &ours, prefix);
@@ -107,9 +113,24 @@ fn check_directory(directory: &Path) -> Option<String> {
     match KafkaLock::check_free(directory) {
         Err(StorageError::Locked { .. }) => None,
         Err(error) => Some(format!("cannot use Kafka's {path}: {error}")),
+        Ok(()) if is_metadata_log_growing(directory) => None,
         Ok(()) => Some(format!(
             "Kafka is not running on the {path} of this container. If Kafka is stopped, use --dry-run. Otherwise this \
              is an old copy, and the current data is lost when Kafka's container is replaced. {RESCUE}"
         )),
     }
+}
+
+/// Kafka 3.3 does not lock a directory that holds only the metadata log, such as a dedicated controller's.
+fn is_metadata_log_growing(directory: &Path) -> bool {
+    let size = || {
+        let files = fs::read_dir(directory.join(METADATA_TOPIC_DIRECTORY)).ok()?;
+        Some(files.filter_map(|file| Some(fs::metadata(file.ok()?.path()).ok()?.len())).sum::<u64>())
+    };
+    let Some(before) = size() else { return false };
+    (0..GROWTH_ATTEMPTS).any(|_| {
+        #[expect(clippy::disallowed_methods, reason = "the simulator does not run this command")]
+        std::thread::sleep(GROWTH_INTERVAL);
+        size().is_some_and(|after| after != before)
+    })
 }
