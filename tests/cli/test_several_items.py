@@ -4,6 +4,7 @@ import json
 
 import pytest
 from harness.processes import Cluster, running
+from harness.slow_disk import SlowDisks
 
 from shell import Shell
 
@@ -26,6 +27,29 @@ def test_topics(shell):
     assert deleted[:2] == ["deleted a", "deleted b"] and len(deleted) == 3
     assert deleted[2].startswith("vltava: cannot delete neither, nope: ")
     assert [row["topic"] for row in shell.rows("topics list")] == ["t"]
+
+
+@pytest.mark.long
+def test_the_timeout_applies_to_each_item_and_only_once_to_an_outage(tmp_path):
+    cluster = Cluster(tmp_path, 1, offsets_topic_num_partitions="1")
+    disks = SlowDisks(tmp_path, cluster.brokers)
+    names = [f"item-{index}" for index in range(20)]
+    with running(cluster):
+        shell = Shell(cluster.bootstrap)
+        shell.run("topics create t")
+        groups = [word for name in names for group in (name, f"other-{name}") for word in ("--group", group)]
+        shell.run(f"kafka-consumer-groups --reset-offsets --topic t --to-earliest --execute {' '.join(groups)}")
+        # Each item needs a sync, so together they outlast the timeout.
+        disks.delay(1, 250)
+        for line in ("topics create", "groups delete"):
+            shell.run(f"{line} {' '.join(names)} --timeout 4")
+        shell.run("kafka-consumer-groups --delete --all-groups --timeout 4000")
+        assert shell.rows("groups list") == []
+        # With a timeout for each item, this would outlast the shell's deadline.
+        disks.delay(1, 10_000)
+        late = [f"late-{name}" for name in names]
+        assert late[-1] in shell.run(f"topics create {' '.join(late)} --timeout 4", code=1).stderr
+        disks.delay(1, 0)
 
 
 def test_groups(shell):

@@ -30,6 +30,7 @@ pub mod providers;
 pub mod settings_file;
 mod signals;
 pub mod text_file;
+mod time_limit;
 mod watchdog;
 mod writer;
 pub mod zookeeper;

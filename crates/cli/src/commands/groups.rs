@@ -22,6 +22,7 @@ use super::reset::ResetOptions;
 use super::{Common, Listing, Outcome};
 use crate::console::Console;
 use crate::failures::{Failures, cannot};
+use crate::time_limit::restart_if_answered;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -104,7 +105,9 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
             let mut admin = common.admin(console).await?;
             let mut failures = Failures::to("delete");
             for group in groups {
-                if failures.check(&group, admin.delete_group(&group).await).is_some() {
+                let outcome = admin.delete_group(&group).await;
+                restart_if_answered(&mut admin, &outcome);
+                if failures.check(&group, outcome).is_some() {
                     console.complain(format_args!("deleted {group}"))?;
                 }
             }

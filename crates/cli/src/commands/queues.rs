@@ -15,6 +15,7 @@ use super::{Common, Listing, Outcome};
 use crate::console::Console;
 use crate::failures::{Failures, cannot};
 use crate::place::{Place, place};
+use crate::time_limit::restart_if_answered;
 use settings::QueueSettings;
 
 #[derive(Debug, Subcommand)]
@@ -116,7 +117,9 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
         Command::Delete { common, queues } => {
             let (mut admin, mut failures) = (common.admin(console).await?, Failures::to("delete"));
             for queue in &queues {
-                if failures.check(queue, queues::delete(&mut admin, queue, console).await).is_some() {
+                let outcome = queues::delete(&mut admin, queue, console).await;
+                restart_if_answered(&mut admin, &outcome);
+                if failures.check(queue, outcome).is_some() {
                     console.complain(format_args!("deleted {queue}"))?;
                 }
             }

@@ -19,6 +19,7 @@ use super::{Common, Listing, Outcome, config, moves, registry};
 use crate::console::Console;
 use crate::failures::{Failures, cannot};
 use crate::lookup::{find_topics, topic_name};
+use crate::time_limit::restart_if_answered;
 use sizes::Sizes;
 
 #[derive(Debug, Subcommand)]
@@ -175,9 +176,11 @@ async fn create(arguments: Create, console: &mut Console<'_>) -> Outcome {
     let mut admin = arguments.common.admin(console).await?;
     let mut failures = Failures::to("create");
     for name in &arguments.topics {
-        match topics::create(&mut admin, name, arguments.partitions, arguments.replication_factor, &arguments.configs)
-            .await
-        {
+        let outcome =
+            topics::create(&mut admin, name, arguments.partitions, arguments.replication_factor, &arguments.configs)
+                .await;
+        restart_if_answered(&mut admin, &outcome);
+        match outcome {
             Ok(()) => console.complain(format_args!("created {name}"))?,
             Err(AdminError::Api(error)) if arguments.if_not_exists && error.code == ErrorCode::TopicAlreadyExists => {
                 console.complain(format_args!("{name} already exists"))?;

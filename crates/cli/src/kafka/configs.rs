@@ -142,6 +142,7 @@ async fn describe(
         }
     };
     for name in names {
+        admin.restart_time_limit();
         let results = admin.describe_configs(asked(kind, &name), &[(kind, name.clone())]).await;
         let results = unless_broker_is_down(results, admin, kind, &name).await?;
         let title = match name.as_str() {

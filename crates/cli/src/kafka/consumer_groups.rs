@@ -20,6 +20,7 @@ use super::options::{OptionSpec, Options, flag, maybe_value, value};
 use crate::bootstrap::{Target, fail_if_refused};
 use crate::console::Console;
 use crate::error::Failure;
+use crate::time_limit::restart_if_answered;
 
 const OPTIONS: &[OptionSpec] = &[
     value(
@@ -111,7 +112,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     run_action("consumer", &options, console, act).await
 }
 
-/// Runs `act` within `--timeout`, and prints its error as the tool for this `kind` of groups does.
+/// Runs `act` with `--timeout` as its time limit, and prints its error as the tool for this `kind` of groups does.
 pub(super) async fn run_action(
     kind: &str,
     options: &Options,
@@ -237,6 +238,7 @@ async fn describe(
     let is_verbose = options.has("verbose");
     let mut described = BTreeMap::new();
     for group in groups {
+        admin.restart_time_limit();
         described.insert(group.clone(), Group::describe_unless_queue(admin, group).await?);
     }
     for (name, group) in &described {
@@ -245,6 +247,7 @@ async fn describe(
         } else if options.has("state") {
             text::state(name, group, is_verbose)
         } else {
+            admin.restart_time_limit();
             let rows = group.offsets(admin, name).await?;
             offsets::table(name, &rows, is_verbose)
         };
@@ -274,7 +277,9 @@ async fn delete(groups: &[String], admin: &mut Admin, console: &mut Console<'_>)
     let mut deleted = vec![];
     let mut failed = vec![];
     for group in groups {
-        match admin.delete_group(group).await {
+        let outcome = admin.delete_group(group).await;
+        restart_if_answered(admin, &outcome);
+        match outcome {
             Ok(()) => deleted.push(format!("'{group}'")),
             Err(error) => failed.push((group, java_text(&error))),
         }

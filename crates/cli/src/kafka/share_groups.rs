@@ -19,6 +19,7 @@ use super::options::Options;
 use crate::bootstrap::Target;
 use crate::console::Console;
 use crate::error::Failure;
+use crate::time_limit::restart_if_answered;
 
 const STATES: &[&str] = &["Stable", "Dead", "Empty"];
 
@@ -66,6 +67,7 @@ async fn describe(
 ) -> Outcome {
     let (is_verbose, mut output) = (options.has("verbose"), String::new());
     for name in names {
+        admin.restart_time_limit();
         let (coordinator, group) = admin.describe_share_group(name).await?;
         if group.members.is_empty() && (options.has("members") || options.has("state")) {
             console.complain(format_args!("\nShare group '{name}' has no active members."))?;
@@ -88,7 +90,9 @@ async fn delete(groups: &BTreeSet<String>, admin: &mut Admin, console: &mut Cons
         let outcome = match listed.iter().find(|listed| listed.group_id.as_str() == group) {
             None => Err(format!("java.lang.IllegalArgumentException: Group '{group}' is not a share group.")),
             Some(listed) if listed.group_state.as_str() == "Empty" => {
-                admin.delete_group(group).await.map_err(|error| exceptions::java_text(&error))
+                let outcome = admin.delete_group(group).await;
+                restart_if_answered(admin, &outcome);
+                outcome.map_err(|error| exceptions::java_text(&error))
             }
             Some(_) => {
                 let message = Some(format!("Share group '{group}' is not EMPTY."));

@@ -23,6 +23,7 @@ use super::options::Options;
 use crate::bootstrap::Target;
 use crate::console::Console;
 use crate::error::Failure;
+use crate::time_limit::restart_if_answered;
 
 const STREAMS: &str = "streams";
 const STATES: &[&str] = &["Stable", "Dead", "Empty", "Assigning", "Reconciling", "NotReady"];
@@ -53,6 +54,7 @@ async fn act(options: &Options, target: &Target, console: &mut Console<'_>) -> O
     };
     if options.has("describe") {
         for name in &groups {
+            admin.restart_time_limit();
             describe(options, name, admin, console).await?;
         }
         Ok(())
@@ -103,7 +105,9 @@ async fn delete(options: &Options, groups: &BTreeSet<String>, admin: &mut Admin,
             continue;
         }
         let internal = topics_to_delete(options, &group)?;
-        match admin.delete_group(name).await {
+        let outcome = admin.delete_group(name).await;
+        restart_if_answered(admin, &outcome);
+        match outcome {
             Ok(()) => {
                 deleted.push(format!("'{name}'"));
                 topics.extend((!internal.is_empty()).then_some((name.as_str(), internal)));
@@ -126,6 +130,7 @@ async fn reset_offsets(options: &Options, groups: &[String], admin: &mut Admin, 
     let from_file = reset::read_file(options, groups, console)?;
     let mut plan = Plan::new();
     for name in groups {
+        admin.restart_time_limit();
         let (_, group) = admin.describe_streams_group(name).await?;
         if !group.members.is_empty() {
             let state = &group.group_state;

@@ -34,6 +34,7 @@ pub async fn run(
     let from_file = read_file(options, groups, console)?;
     let mut plan = Plan::new();
     for group in groups {
+        admin.restart_time_limit();
         let described = if_found(Group::describe_unless_queue(admin, group).await)?;
         let state = described.map_or_else(|| "Dead".to_owned(), |group| group.state);
         let mut offsets = BTreeMap::new();
