@@ -160,6 +160,9 @@ def test_damaged_and_missing_files(kafka_tools, log_dir, tmp_path):
     segment.write_bytes(content[:-5])
     code, out = compared(kafka_tools, [segment])
     assert code == 0 and "isvalid: false" in out and "invalid bytes at the end" in out
+    # Every file of a partition, as a shell lists them.
+    (tmp_path / "leader-epoch-checkpoint").write_text("0\n0\n")
+    assert compared(kafka_tools, [tmp_path / "leader-epoch-checkpoint", segment])[0] == 0
     missing = run_vltava("kafka-dump-log", "--files", tmp_path / "1.log", code=1)
     assert "cannot read" in missing.stderr
     assert "is not supported" in run_vltava("kafka-dump-log", "--files", segment, "--cluster-metadata-decoder", code=1).stderr

@@ -95,8 +95,10 @@ pub fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failur
             Some("txnindex") => indexes::print_aborted_transactions(path, &mut dump)?,
             Some("snapshot") => indexes::print_producers(path, &mut dump)?,
             Some("checkpoint") => return Err(unreadable(path, "snapshots of Kafka's metadata are not supported")),
-            Some(_) => dump.complain(format_args!("Ignoring unknown file {}", path.display()))?,
-            None => return Err(unreadable(path, "name a segment or an index; `vltava log inspect` lists them")),
+            _ if path.is_dir() => {
+                return Err(unreadable(path, "name a segment or an index; `vltava log inspect` lists them"));
+            }
+            _ => dump.complain(format_args!("Ignoring unknown file {}", path.display()))?,
         }
     }
     dump.out.flush()?;

@@ -28,7 +28,7 @@ const OPTIONS: &[OptionSpec] = &[
     value("producer-acks", "producer-acks", "REQUIRED: 1 or all."),
     value("record-size", "bytes", "REQUIRED: The size of each value."),
     value("command-config", "config-file", "A properties file with settings of the clients."),
-    value("record-key-size", "bytes", "The size of each key. By default, records have none."),
+    value("record-key-size", "bytes", "The size of each key. By default, keys are empty."),
     value("record-header-key-size", "bytes", "The size of each header's name."),
     value("record-header-size", "bytes", "The size of each header's value, or -1 for null."),
     value("num-headers", "count", "The number of headers in each record."),
@@ -139,7 +139,7 @@ fn record(options: &Options) -> Result<ProducerRecord, Failure> {
     };
     Ok(ProducerRecord {
         topic: options.value("topic")?.unwrap_or_default().to_owned(),
-        key: filler("record-key-size", 0)?.filter(|key| !key.is_empty()),
+        key: filler("record-key-size", 0)?,
         value: filler("record-size", 0)?,
         headers: (0..at_least(options, "num-headers", 0)?).map(|_| header.clone()).collect(),
         ..ProducerRecord::default()
