@@ -60,9 +60,9 @@ def test_one_record_of_one_partition_is_skipped(page, cluster, broker, tmp_path)
     for partitions, target, number, cause in [
         ("1", "An offset", "+1", 'choose "Shift by"'),
         ("1", "An offset", "1,5", "whole number"),
-        ("1", "An offset", "1700000000000", "past the end of every partition"),
+        ("1", "An offset", "1700000000000", 'past the end of every partition: choose "A time"'),
         ("one", "Shift by", "+1", "as numbers"),
-        ("3", "Shift by", "+1", "3"),
+        ("3", "Shift by", "+1", "Cannot reset: poison has no partition 3"),
     ]:
         form.get_by_label("Partitions").fill(partitions)
         form.get_by_label("Reset to").select_option(target)
@@ -76,6 +76,21 @@ def test_one_record_of_one_partition_is_skipped(page, cluster, broker, tmp_path)
     click(form, "Reset offsets")
     expect(form).to_have_count(0)
     assert committed(cluster, "poison", "poison", 3) == [5, 6, 5]
+
+
+def test_a_time_may_be_an_age(page, cluster, broker):
+    create_topic(cluster, "aged")
+    now = int(time.time())
+    produce(cluster, "aged", ({"value": "x", "timestamp": (now - hours * 3600) * 1000} for hours in (48, 24, 2, 1)))
+    commit(cluster, "aged", "aged", [0])
+    visit(page, broker, "group?name=aged")
+    click(page, "Reset offsets")
+    form = page.get_by_role("dialog")
+    form.get_by_label("Reset to").select_option("A time")
+    for text, offset in [("1.5d", "1"), ("2h30m", "2"), ("90m ago", "3"), ("1w", "0"), (f"@{now - 7200}", "2")]:
+        form.get_by_label("Local time").fill(text)
+        click(form, "Preview")
+        expect(row(form, "aged-0").nth(2)).to_have_text(offset)
 
 
 @pytest.mark.long

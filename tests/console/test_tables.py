@@ -7,6 +7,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from playwright.sync_api import expect
 
 from console.pages import click, commit, request, row, visit
+from harness.processes import wait_for
 from harness.topics import create_topic, produce
 
 
@@ -26,6 +27,12 @@ def test_the_biggest_topic_and_the_slowest_group_are_found_beyond_the_first_page
         commit(cluster, f"reads-{topic}", topic, [0])
     visit(page, cluster.brokers[0], "topics")
     expect(page.get_by_text("1–50 of 55")).to_be_visible()
+    held = []
+    page.route("**/api/topics/lag?queues=true", lambda route: held.append(route), times=1)
+    click(page, "Groups")
+    expect(page.get_by_text("Loading groups and lag…")).to_be_visible()
+    wait_for("the request for the lag", lambda: page.title() and held)[0].continue_()
+    expect(page.get_by_text("Loading groups and lag…")).to_have_count(0)
     for title in ("Size", "Records", "Largest lag"):
         click(page, title)
         expect(page.get_by_role("columnheader", name=title)).to_have_attribute("aria-sort", "descending")
@@ -64,6 +71,10 @@ def test_5000_rows_are_sorted_exactly_and_only_a_page_is_built(page, broker):
     visit(page, broker, "groups?sort=-Lag in records")
     expect(names(page)).to_have_count(50)
     expect(names(page).first).to_have_text("group-2857")
+    expect(page.get_by_text("has no value")).to_have_count(0)
+    click(page, "Lag in time")
+    expect(page.get_by_text("Lag in time has no value in the last 5,000 rows")).to_be_visible()
+    click(page, "Lag in records")
     page.get_by_label("Filter groups").fill("classic topic-999")
     expected = sorted(range(999, 5000, 1000), key=lambda index: -(index * 7 % 5000))
     expect(names(page)).to_have_text([f"group-{index}" for index in expected])

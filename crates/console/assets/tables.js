@@ -92,11 +92,15 @@ function build(rows, definitions, empty, { store, id, noun, controls, remote, is
     const isLoading = isPartial && needsAll();
     const hasFilter = Boolean(noun || q || rows.length >= FEWEST_FILTERED_ROWS);
     const matches = total < rows.length && `${count(total)} of ${plural(rows.length, "row")}${isPreview ? "; all of them apply" : ""}`;
+    // On a later page, nobody would see that the order leaves them out.
+    const ranked = total > size && columnOf(columns, sort ?? "");
+    const unknown = ranked?.isNumeric ? found.filter((row) => ranked.value(row) == null).length : 0;
+    const notes = [matches, unknown > 0 && `${ranked.title} has no value in the last ${plural(unknown, "row")}`];
     return [
       h("div.table-tools", { class: !hasFilter && "narrow", hidden: !hasFilter && !isSortable },
         hasFilter && filterBox(`Filter ${noun ?? "rows"}`, q, change), controls?.(),
         isSortable && sortMenu(columns, sort, change),
-        h("span.muted", isLoading ? `Loading all ${count(total)}…` : matches)),
+        h("span.muted", isLoading ? `Loading all ${count(total)}…` : notes.filter(Boolean).join(". "))),
       shown.length === 0 ? h("p.empty", q ? "Nothing matches the filter." : empty)
         : h("div.scroll", { class: isLoading && "stale" }, h("table.list",
           h("thead", h("tr", columns.map((column) => header(column, sort, isSortable && change)))),
@@ -122,9 +126,14 @@ function textOf(content) {
   return Array.isArray(parts) ? parts.map(textOf).filter((text) => text != null).join(" ") : content;
 }
 
-/** `sort` is a title, after a minus sign for descending order. Unknown values come last in both directions. */
+/** `sort` is a title, after a minus sign for descending order. */
+function columnOf(columns, sort) {
+  return columns.find(({ title }) => title && title === sort.replace(/^-/, ""));
+}
+
+/** Unknown values come last in both directions. */
 function sorted(rows, columns, sort) {
-  const column = columns.find(({ title }) => title && title === sort.replace(/^-/, ""));
+  const column = columnOf(columns, sort);
   if (!column) return rows;
   const exact = (value) => (typeof value === "string" && /^-?\d+$/.test(value) ? BigInt(value) : value);
   const compare = (a, b) => (typeof a === "string" || typeof b === "string" ? collator.compare(a, b) : (a > b) - (a < b));

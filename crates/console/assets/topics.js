@@ -39,7 +39,10 @@ export function topicsPage(view) {
       "#Largest lag": by(({ name }) => largest(readers.get(name) ?? []), count),
     }, "There are no topics yet.", {
       noun: "topics",
-      controls: () => checkbox("Show internal topics", { checked: Boolean(view.parameters.internal), onchange }),
+      controls: () => [
+        checkbox("Show internal topics", { checked: Boolean(view.parameters.internal), onchange }),
+        lag.names === ALL && lag.isComplete === undefined && h("span.muted", "Loading groups and lag…"),
+      ],
       remote: { page: found.page, reload: list.refresh },
     }));
   });

@@ -4,7 +4,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
-use vltava_admin::failures::Failed;
+use vltava_admin::failures::{Failed, Mistake};
 use vltava_admin::place::Place;
 use vltava_admin::reset::{self, NoOffsets};
 use vltava_client::{AdminError, ApiError};
@@ -49,7 +49,7 @@ pub async fn preview(User { cluster, .. }: User, Json(wanted): Json<Wanted>) -> 
     let kind = reset::kind_of(&mut admin, &name).await.map_err(cause)?;
     let plan = reset::plan_chosen(&mut admin, &name, kind, topic.as_slice(), &partitions, target.into(), &mut warnings)
         .await
-        .map_err(cause)?;
+        .map_err(|error| refusal(error, target))?;
     let basis = reset::basis(&mut admin, kind, &reset::new_offsets(&plan)).await.map_err(cause)?;
     let rows = plan.into_iter().map(|((topic, partition), change)| {
         let (old, new, end) = (change.old.map(Long), Long(change.new), Long(change.end));
@@ -69,6 +69,20 @@ pub async fn apply(User { cluster, .. }: User, Json(Confirmed { name, offsets, b
     }
     reset::apply(&mut admin, &name, kind, &offsets).await.map_err(cause)?;
     done()
+}
+
+/// The advice for a time that is given as an offset names the form's choices, not the command line's syntax.
+fn refusal(error: anyhow::Error, target: Target) -> Error {
+    let Some(mistake) = error.downcast_ref::<Mistake>() else { return cause(error) };
+    match target {
+        Target::Offset(Long(offset)) if Place::Offset(offset).check([0].into_iter()).as_ref() == Err(mistake) => {
+            Error::invalid(format!(
+                r#"offset {offset} is past the end of every partition: choose "A time" or "Latest""#
+            ))
+        }
+        // A message may begin with a name, which the page must not capitalize.
+        _ => Error::invalid(format!("cannot reset: {mistake}")),
+    }
 }
 
 /// The dialog names the action already.
