@@ -59,6 +59,7 @@ MIGRATIONS = {
     "django": (PARTITIONED, ROOT, "ALTER TABLE t ADD n int DEFAULT 7; ALTER TABLE t ALTER n DROP DEFAULT", []),
     "readded": (PLAIN, {}, "ALTER TABLE t DROP price; ALTER TABLE t ADD price bigint", []),
     "shifted": (PLAIN, STRICT, "ALTER TABLE t ALTER id TYPE int USING id + 100", [1, 11]),
+    "widened": (PLAIN, STRICT, "ALTER TABLE t ALTER id TYPE bigint USING id + 100", [1, 11]),
     "unlogged": (TOASTED, STRICT, UNLOGGED, [1, 11]),
     "truncated": (PLAIN, {"skipped.operations": ""}, "TRUNCATE t", [1, 11]),
     "label": (
@@ -85,6 +86,8 @@ HIDING_MIGRATIONS = {
     "both_truncated": (f"CREATE TABLE u (id int PRIMARY KEY); {PLAIN}", {}, "SAVEPOINT a; TRUNCATE u, t", []),
     "brief_partition": (PARTITIONED, ROOT, f"{THIRD} DROP TABLE t_3", [21]),
     "new_partition": (PARTITIONED, STRICT, f"{THIRD} TRUNCATE t_3", [21]),
+    "widened_default": (PLAIN, {}, "ALTER TABLE t ADD n int DEFAULT 7, ALTER id TYPE bigint", []),
+    "widened_type": (PLAIN, {}, "ALTER TABLE t ALTER id TYPE bigint, ALTER price TYPE bigint USING price * 9", []),
     "brief_column": (PLAIN, {}, "ALTER TABLE t ADD a int; UPDATE t SET a = 1; ALTER TABLE t DROP a, ADD a int", []),
 }
 
@@ -98,7 +101,7 @@ MAINTENANCE = {
     "empty": (PARTITIONED, "CREATE TABLE t_3 PARTITION OF t FOR VALUES FROM (20) TO (30)", [], ""),
     "attached": (PARTITIONED, "CREATE TABLE n (LIKE t); ALTER TABLE t ATTACH PARTITION n DEFAULT", [], "attached"),
     "filled": (PARTITIONED, f"{STAGED} ALTER TABLE t ATTACH PARTITION n DEFAULT", [25], "attached"),
-    "widened": (PLAIN, "ALTER TABLE t ALTER id TYPE bigint", [1, 11], "if the key's values changed"),
+    "widened": (PLAIN, "ALTER TABLE t ALTER id TYPE bigint", [], "if ALTER ... USING changed"),
 }
 
 
@@ -158,6 +161,38 @@ def test_routine_maintenance_is_no_gap_and_reads_only_what_may_differ(worker, cl
         assert not task["gaps"] and warning in "".join(task["warnings"]) and bool(warning) == bool(task["warnings"])
 
 
+def test_a_wider_key_is_a_gap_only_if_its_bytes_change_and_its_topic_depends_on_them(worker, database):
+    schemas = {"key.converter": "org.apache.kafka.connect.json.JsonConverter"}
+    single = {"topic.creation.default.partitions": 1, "topic.creation.default.replication.factor": 1}
+    several = single | {"topic.creation.default.partitions": 3}
+    compacted = single | {"topic.creation.default.cleanup.policy": "compact"}
+    #: The key's types, the settings, the number of rows, and the number of gaps.
+    cases = {
+        "wider_several": ("int", "bigint", schemas | several, 1, 1),
+        "wider_compacted": ("int", "bigint", schemas | compacted, 1, 1),
+        "wider_single": ("int", "bigint", schemas | single, 1, 0),
+        "wider_empty": ("int", "bigint", schemas | several, 0, 0),
+        "wider_plain": ("int", "bigint", several, 1, 0),
+        "wider_text": ("varchar(5)", "text", schemas | several, 1, 0),
+    }
+    sources = {name: database.create(name) for name in cases}
+    for name, (old, _, settings, rows, _) in cases.items():
+        sources[name].sql(f"CREATE TABLE t (id {old} PRIMARY KEY); INSERT INTO t SELECT generate_series(1, {rows})")
+        sources[name].sql(SIGNALS)
+        signals = {"table.include.list": "public.t", "signal.data.collection": "public.signals"}
+        reconfigure(worker, sources[name], name, settings | signals)
+    for name, (_, new, *_) in cases.items():
+        wait_for_offset(worker, name)
+        sources[name].sql(f"ALTER TABLE t ALTER id TYPE {new}")
+        # A signal is carried out at a survey.
+        signal(sources[name], "resume-snapshot")
+    for name, (_, new, _, rows, count) in cases.items():
+        catch_up(worker, sources[name], name)
+        task = worker.task(name)
+        assert (task["records"], task["gaps"], bool(task["warnings"])) == (rows, count, new != "text"), (name, task)
+        assert ("the keys of table public.t" in offset(worker, name).get("vltava_gaps", "")) == bool(count)
+
+
 @pytest.mark.long
 def test_partitions_are_read_once_under_the_names_of_their_changes(worker, cluster, database):
     for name, settings, topics in [("leaves", {}, {"public.t_1", "public.t_2"}), ("roots", ROOT, {"public.t"})]:
@@ -175,7 +210,10 @@ def command(worker, *arguments):
 
 
 def expect_gaps(worker, name, count):
-    wait_for(f"{count} gaps", lambda: worker.task(name).get("gaps") == count, TIMEOUT)
+    try:
+        wait_for(f"{count} gaps", lambda: worker.task(name).get("gaps") == count, TIMEOUT)
+    except AssertionError as error:
+        raise AssertionError(f"{error}: {worker.task(name)}, {gaps(worker, name)}") from None
     assert bool(worker.task(name)["last_gap"]) == bool(count)
 
 
@@ -196,6 +234,15 @@ def test_a_backfill_clears_only_the_gaps_that_it_repairs(worker, source, name):
     command(worker, "snapshot", name, "public.t")
     catch_up(worker, source, name)
     expect_gaps(worker, name, 1)
+
+
+def test_an_offset_that_passes_the_cause_of_a_gap_records_it(worker, source, name):
+    source.sql("CREATE TABLE t (id int PRIMARY KEY, optional numeric(1), required numeric(1) NOT NULL)")
+    reconfigure(worker, source, name, {"event.converting.failure.handling.mode": "warn"})
+    wait_for_offset(worker, name)
+    source.sql("INSERT INTO t VALUES (1, 'NaN', 0), (2, 0, 'NaN')")
+    expect_failure(worker, name, "public.t.required")
+    assert "became null" in offset(worker, name).get("vltava_gaps", "")
 
 
 @pytest.mark.parametrize("kind", ["standalone", pytest.param("distributed", marks=pytest.mark.long)])

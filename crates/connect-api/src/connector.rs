@@ -3,6 +3,7 @@
 use std::fmt;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 
+use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 
 use crate::redelivery::Recoverable;
@@ -34,11 +35,18 @@ pub trait Source: Send + Sized + 'static {
     /// Receives the worker's settings, and whether the task runs in exactly-once mode, before the first poll.
     fn attach(&mut self, _worker: &Config, _is_exactly_once: bool) {}
 
+    #[doc(hidden)]
+    fn attach_key_check(&mut self, _check: KeyCheck) {}
+
     /// Measures the bytes of write-ahead log that a database keeps for the connector, also without a task.
     fn retained_wal(&self) -> Option<BoxStream<'static, Option<u64>>> {
         None
     }
 }
+
+/// Whether another schema for its keys can disorder the records of a topic, or of an unknown one.
+#[doc(hidden)]
+pub type KeyCheck = Box<dyn Fn(Option<String>) -> BoxFuture<'static, bool> + Send + Sync>;
 
 /// The result of a poll.
 #[derive(Debug, Default)]

@@ -17,7 +17,7 @@ pub mod spelling;
 pub mod time;
 
 pub use config::{Config, ConfigError, JAVA_WORKERS, Kind, Presence, Properties, Setting};
-pub use connector::{InvalidRecord, Position, Positions, Rejection, Sink, SinkError, Source, SourceBatch};
+pub use connector::{InvalidRecord, KeyCheck, Position, Positions, Rejection, Sink, SinkError, Source, SourceBatch};
 pub use data::{Data, Field, Fields, JavaFloat, Record, Schema, SchemaCache, Text, Type, Value};
 pub use file_access::FileAccess;
 pub use offsets::Offsets;

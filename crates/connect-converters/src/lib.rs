@@ -120,6 +120,11 @@ impl Converter {
         Ok(Self { setting, format, fallback: None })
     }
 
+    /// Whether its bytes include the schema, or the schema's id.
+    pub fn writes_schemas(&self) -> bool {
+        matches!(&self.format, Format::Registry(_)) || matches!(&self.format, Format::Json(json) if json.has_envelope)
+    }
+
     /// Encodes the key or value of a record for `topic`. `None` is null.
     pub async fn encode_part(
         &mut self,

@@ -4,7 +4,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use vltava_connect_api::redelivery::Recoverable;
 use vltava_connect_api::{
-    Config, ConfigError, JAVA_WORKERS, Offsets, Record, Setting, Sink, SinkError, Source, SourceBatch,
+    Config, ConfigError, JAVA_WORKERS, KeyCheck, Offsets, Record, Setting, Sink, SinkError, Source, SourceBatch,
 };
 use vltava_connectors::{ChangeSource, DebeziumSink, FileSink, FileSource, PostgresSink, PostgresSource};
 
@@ -102,7 +102,7 @@ fn short_name(class: &str) -> &str {
 pub(crate) trait AnySource: Send {
     fn resume(&mut self, offsets: &Offsets) -> anyhow::Result<()>;
     fn poll(&mut self) -> BoxFuture<'_, anyhow::Result<SourceBatch>>;
-    fn attach(&mut self, worker: &Config, is_exactly_once: bool);
+    fn attach(&mut self, worker: &Config, is_exactly_once: bool, key_check: KeyCheck);
     fn on_commit(&mut self, offsets: &Offsets);
     fn on_stop(&mut self, committed: &Offsets) -> Offsets;
     fn retained_wal(&self) -> Option<BoxStream<'static, Option<u64>>>;
@@ -117,8 +117,9 @@ impl<S: Source> AnySource for S {
         Box::pin(Source::poll(self))
     }
 
-    fn attach(&mut self, worker: &Config, is_exactly_once: bool) {
+    fn attach(&mut self, worker: &Config, is_exactly_once: bool, key_check: KeyCheck) {
         Source::attach(self, worker, is_exactly_once);
+        Source::attach_key_check(self, key_check);
     }
 
     fn on_commit(&mut self, offsets: &Offsets) {

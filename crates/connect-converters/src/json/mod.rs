@@ -44,7 +44,7 @@ const PLAIN: Options = Options { numeric_decimals: true, replace_null_with_defau
 const NO_SCHEMA_PREFIX: &[u8] = br#"{"schema":null,"payload":"#;
 
 pub(crate) struct JsonConverter {
-    has_envelope: bool,
+    pub(crate) has_envelope: bool,
     /// The schema of decoded records, in place of their envelope.
     fixed_schema: Option<Arc<Schema>>,
     options: Options,

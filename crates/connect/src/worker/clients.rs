@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
+use vltava_client::admin::ConfigResourceType;
 use vltava_client::consumer::IsolationLevel;
 use vltava_client::{
     Admin, AdminError, Consumer, ConsumerConfig, GroupProtocol, Producer, ProducerConfig, Security, SettingError,
     Settings, TransactionConfig, TransactionalProducer,
 };
-use vltava_connect_api::{Config, ConfigError, Properties};
+use vltava_connect_api::{Config, ConfigError, KeyCheck, Properties};
 use vltava_protocol::make;
 use vltava_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use vltava_types::ErrorCode;
@@ -34,6 +35,7 @@ const CONSUMER_DEFAULTS: &[(&str, &str)] = &[
 const SESSION_TIMEOUT_MS: &str = "10000";
 
 /// Each client has the worker's shared settings, then those with its prefix, then the connector's overrides.
+#[derive(Clone)]
 pub(super) struct Clients {
     pub(super) producer: ProducerConfig,
     pub(super) transaction_timeout: Duration,
@@ -104,6 +106,15 @@ impl Clients {
         Admin::with_security(bootstrap_servers, connection.clone(), self.producer_security.clone(), *max_block)
     }
 
+    /// In doubt, its answer is yes.
+    pub(super) fn key_check(&self, keys_have_schemas: bool) -> KeyCheck {
+        let clients = self.clone();
+        Box::new(move |topic| {
+            let admin = clients.producers_admin();
+            Box::pin(async move { keys_have_schemas && depends_on_key_bytes(admin, topic).await.unwrap_or(true) })
+        })
+    }
+
     pub(super) async fn transactional_producer(&self, id: String) -> anyhow::Result<TransactionalProducer> {
         let mut transaction = TransactionConfig::new(id);
         transaction.timeout = self.transaction_timeout;
@@ -169,6 +180,17 @@ impl Clients {
             outcome => outcome.with_context(|| format!("cannot create topic {name}")),
         }
     }
+}
+
+/// A key's bytes choose its partition, and the records that compaction removes.
+async fn depends_on_key_bytes(mut admin: Admin, topic: Option<String>) -> Option<bool> {
+    let described = admin.topics(Some(&[topic.clone()?])).await.ok()?.pop()?;
+    if described.partitions.len() != 1 {
+        return Some(described.error_code != ErrorCode::UnknownTopicOrPartition.code());
+    }
+    let result = admin.describe_configs(None, &[(ConfigResourceType::Topic, topic?)]).await.ok()?.pop()?;
+    let policy = result.configs.into_iter().find(|config| config.name.as_str() == "cleanup.policy")?;
+    Some(policy.value?.contains("compact"))
 }
 
 fn check_overrides(worker: &Config, connector: &Config, origin: Origin) -> Result<(), ConfigError> {

@@ -78,7 +78,8 @@ pub(super) async fn run(
         opened = Output::for_task(context, &options) => opened?,
         () = context.stopped() => return Ok(()),
     };
-    source.attach(&context.worker.config.values, output.is_transactional());
+    let key_check = context.clients.key_check(stages.key_converter.writes_schemas());
+    source.attach(&context.worker.config.values, output.is_transactional(), key_check);
     source.resume(&offsets)?;
     let mut task = SourceTask {
         context,

@@ -8,7 +8,7 @@ use futures::stream::BoxStream;
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::timeout;
-use vltava_connect_api::{Config, ConfigError, Offsets, Setting, Source, SourceBatch};
+use vltava_connect_api::{Config, ConfigError, KeyCheck, Offsets, Setting, Source, SourceBatch};
 use vltava_connect_converters::{self as converter, Converter};
 
 use super::machine::offset::Offset;
@@ -32,6 +32,7 @@ pub struct ChangeSource {
     config: Config,
     worker: Config,
     is_exactly_once: bool,
+    key_check: Option<KeyCheck>,
     prefix: String,
     state: State,
     requests: Requests,
@@ -75,15 +76,20 @@ impl Source for ChangeSource {
         Converter::new(converter::HEADER, config, &worker)?;
         let prefix = options.naming.prefix;
         let (state, requests) = (State::New(None), Requests::default());
-        Ok(Self { config: config.clone(), worker, is_exactly_once: false, prefix, state, requests })
+        Ok(Self { config: config.clone(), worker, is_exactly_once: false, key_check: None, prefix, state, requests })
     }
 
     fn attach(&mut self, worker: &Config, is_exactly_once: bool) {
         (self.worker, self.is_exactly_once) = (worker.clone(), is_exactly_once);
     }
 
+    fn attach_key_check(&mut self, check: KeyCheck) {
+        self.key_check = Some(check);
+    }
+
     fn retained_wal(&self) -> Option<BoxStream<'static, Option<u64>>> {
-        let options = Options::new(&self.config).ok().filter(|it| it.snapshot_mode != SnapshotMode::InitialOnly)?;
+        let options =
+            Options::new(&self.config).ok().filter(|it| it.policy.snapshot_mode != SnapshotMode::InitialOnly)?;
         let Database { endpoint, slot, .. } = Database::new(&self.config, &options).ok()?;
         Some(monitor::retained_wal(endpoint, &slot.name))
     }
@@ -128,7 +134,7 @@ impl Source for ChangeSource {
             },
             State::Running(run) => {
                 if let Err(error) = run.poll(&mut batch).await {
-                    let offset = run.machine().offset().clone();
+                    let offset = run.session.machine.offset().clone();
                     if offset.loss.is_none() {
                         return Err(error);
                     }
@@ -136,6 +142,9 @@ impl Source for ChangeSource {
                 }
             }
             State::Failed(error) => return Err(std::mem::replace(error, anyhow::anyhow!("the start has failed"))),
+        }
+        if let State::Running(run) = &mut self.state {
+            run.report(&mut batch, self.key_check.as_ref()).await;
         }
         if (self.requests.is_taken || self.requests.signals.is_empty()) && !batch.offsets.is_empty() {
             let partitions = std::mem::take(&mut self.requests).partitions;
@@ -147,7 +156,7 @@ impl Source for ChangeSource {
 
     fn on_commit(&mut self, offsets: &Offsets) {
         if let (State::Running(run), Some(offset)) = (&mut self.state, offsets.get(&partition(&self.prefix))) {
-            run.on_commit(stored::decode_end(offset).expect("this run has written the offset"));
+            run.committed = stored::decode_end(offset).expect("this run has written the offset");
             self.requests.is_taken = true;
         }
     }
@@ -155,7 +164,7 @@ impl Source for ChangeSource {
     fn on_stop(&mut self, committed: &Offsets) -> Offsets {
         let State::Running(run) = &self.state else { return Offsets::default() };
         let latest = committed.get(&partition(&self.prefix)).and_then(|offset| stored::decode(offset).ok());
-        let last = latest.and_then(|latest| run.machine().last_offset(latest));
+        let last = latest.and_then(|latest| run.session.machine.last_offset(latest));
         last.map(|offset| to_offsets(&offset, &self.prefix)).unwrap_or_default()
     }
 }
@@ -163,15 +172,15 @@ impl Source for ChangeSource {
 impl ChangeSource {
     fn start(&self, stored: Option<Offset>) -> anyhow::Result<Starting> {
         let mut options = Options::new(&self.config)?;
+        options.policy.is_exactly_once = self.is_exactly_once;
         let converters = if self.config.get(converter::VALUE).is_some() { &self.config } else { &self.worker };
         options.replaces_nulls = converters.flag(REPLACES_NULLS).ok();
         let (database, options) = (Database::new(&self.config, &options)?, Arc::new(options));
         let events = Events::new(Arc::clone(&options), Converter::new(converter::HEADER, &self.config, &self.worker)?)?;
-        let ((waits, wait), is_exactly_once) = (watch::channel(None), self.is_exactly_once);
-        let signals = self.requests.signals.clone();
+        let ((waits, wait), signals) = (watch::channel(None), self.requests.signals.clone());
         let outcome = async move {
             let mut batch = SourceBatch::default();
-            let request = start::Request { options, database, events, is_exactly_once, signals, waits };
+            let request = start::Request { options, database, events, signals, waits };
             Ok((request.start(stored, &mut batch).await?, batch))
         };
         Ok(Starting { outcome: outcome.boxed(), wait, shown: None })

@@ -58,6 +58,7 @@ enum Phase {
 struct Reported {
     progress: Progress,
     revision: u64,
+    gaps: Option<u64>,
     time_ms: i64,
     needs_commit: bool,
 }
@@ -152,7 +153,8 @@ impl Machine {
             None => Phase::Finished,
         };
         // Before the first record, so that a restart knows from where the records' changes must be replayed.
-        let reported = Reported { progress: offset.progress, revision: 0, time_ms: now_ms, needs_commit: true };
+        let reported =
+            Reported { progress: offset.progress, revision: 0, gaps: None, time_ms: now_ms, needs_commit: true };
         let mut ledger = Ledger::new(offset, seen_end, policy.reports_suspected_gaps, now_ms);
         gap.into_iter().for_each(|gap| ledger.report_gap(&gap, BTreeSet::new(), false));
         if let Some(survey) = &opened.survey {
@@ -250,13 +252,15 @@ impl Machine {
         let overdue_ms = self.ledger.now_ms - reported.time_ms - IDLE_OFFSET_INTERVAL_MS;
         let is_due =
             || overdue_ms >= 0 && overdue_ms >= (stored::tables_bytes(offset) / IDLE_OFFSET_BYTES_PER_MS) as i64;
+        // The status shows a gap at once. A restart that replayed its cause would report it a second time.
+        let gaps = offset.gaps.as_ref().map(|gaps| gaps.count);
         let checkpoint = match reported.needs_commit {
             true => Checkpoint::Commit,
-            false if has_records || (has_changed && is_due()) => Checkpoint::Cover,
+            false if has_records || gaps != reported.gaps || (has_changed && is_due()) => Checkpoint::Cover,
             false => return None,
         };
         let (progress, revision, time_ms) = (offset.progress, self.ledger.revision, self.ledger.now_ms);
-        self.reported = Reported { progress, revision, time_ms, needs_commit: false };
+        self.reported = Reported { progress, revision, gaps, time_ms, needs_commit: false };
         Some(checkpoint)
     }
 
@@ -367,8 +371,7 @@ impl Machine {
         }
         let (has_record, progress) = (self.policy.reports_transactions, &mut self.ledger.offset.progress);
         let admission = self.transactions.on_begin(lsn, commit, has_record, progress);
-        self.rereads =
-            if matches!(admission, Ok(Admission::Replay { .. })) { Rereads::resumed() } else { Rereads::default() };
+        self.rereads = Rereads::new(matches!(admission, Ok(Admission::Replay { .. })));
         self.record_loss(admission)
     }
 

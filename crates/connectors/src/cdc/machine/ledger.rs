@@ -49,6 +49,8 @@ pub(crate) enum Notice {
     Gap(String),
     /// Backfills have repaired all gaps.
     Repaired,
+    /// This table's keys have another schema. Whether that is a gap depends on the converter and the topic.
+    KeyWidened(String),
 }
 
 /// A survey that waits for the stream to reach its position.
@@ -229,7 +231,9 @@ impl Ledger {
                 |(_, it): &(u32, Sighting)| matches!(it, Sighting::Partition { id, .. } if partition == Some(*id));
             let remedy = match self.restricted.get(&table) {
                 _ if !difference.needs_backfill() || !needs_rows(table) => "",
-                _ if difference == Difference::PossiblyUnlogged && !self.is_strict => "",
+                _ if matches!(difference, Difference::PossiblyUnlogged | Difference::KeyWidened) && !self.is_strict => {
+                    ""
+                }
                 None => BACKFILL,
                 Some(Readability::Once) if is_new && !self.offset.sightings.iter().any(is_streamed) => BACKFILL,
                 Some(Readability::Excluded) if is_new => UNWANTED,
@@ -237,6 +241,9 @@ impl Ledger {
             };
             if remedy == BACKFILL {
                 self.request(Backfill { table, partition, ..Backfill::default() });
+            }
+            if difference == Difference::KeyWidened && !self.is_strict {
+                self.notices.push(Notice::KeyWidened(name.clone()));
             }
             // A running backfill may have passed the rows that differ.
             let is_repairable = (remedy == WITHHELD || difference == Difference::Deficient(Deficiency::Unpublished))

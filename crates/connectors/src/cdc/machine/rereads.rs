@@ -28,9 +28,9 @@ pub(crate) struct RowKey {
 }
 
 impl Rereads {
-    /// For a transaction of which an earlier run has handled a part.
-    pub(crate) fn resumed() -> Self {
-        Self { is_incomplete: true, ..Self::default() }
+    /// `is_resumed` says that an earlier run has handled a part of the transaction.
+    pub(crate) fn new(is_resumed: bool) -> Self {
+        Self { is_incomplete: is_resumed, ..Self::default() }
     }
 
     /// From now on, every key that a row leaves is read.

@@ -84,6 +84,8 @@ pub(crate) enum Difference {
     KeyChanged,
     /// Its key has the same form, but a `USING` clause may have given it other values.
     KeyRewritten,
+    /// Its key has other integer types. Only a `USING` clause would have changed its rows.
+    KeyWidened,
     Republished,
     Unpublished,
     Dropped,
@@ -320,12 +322,12 @@ impl Tables {
                     || survey.selection != self.selection
             }
         };
-        let of_key = || table.columns.iter().filter(|column| table.key.contains(&column.number));
-        let has_new_type = |column: &ObservedColumn| {
-            column.labels.is_empty() && state.columns.iter().all(|(_, known)| *known != column.checksum(self.newest))
-        };
-        let has_wider_key =
-            table.key_checksum == state.key_checksum && state.key != [UNKNOWN_COLUMN] && of_key().any(has_new_type);
+        let is_in_key = |column: &ObservedColumn| table.key.contains(&column.number);
+        // The key's checksum is the same for all integer types.
+        let has_same_key = table.key == state.key && table.key_checksum == state.key_checksum;
+        let changed = table.columns.iter().filter(|column| is_changed(column));
+        let (widened, changed): (Vec<&ObservedColumn>, Vec<_>) =
+            changed.partition(|column| has_same_key && is_in_key(column) && column.labels.is_empty());
         let link = |part: &ObservedPart| if part.id == id { 0 } else { part.link };
         let stored: BTreeMap<_, _> = state.parts.iter().map(|(id, file, link)| ((*id, *link), *file)).collect();
         let (kept, added): (Vec<&ObservedPart>, Vec<&ObservedPart>) =
@@ -339,8 +341,8 @@ impl Tables {
         let is_unexplained = |part: &ObservedPart| has_new_file(part) && !(is_unsettled && file(part) == TRUNCATED);
         let own = table.parts.iter().find(|part| part.id == id && part.has_rows && table.may_be_unlogged);
         // Any rewrite erases the catalog's note that a new column has filled the old rows.
-        let is_altered = table.version != state.version || table.last_column != state.last_column;
-        let is_rewritten = is_altered && table.parts.iter().any(has_new_file);
+        let has_new_column = table.last_column != state.last_column;
+        let is_rewritten = (table.version != state.version || has_new_column) && table.parts.iter().any(has_new_file);
         // Without a reliable version, `SET UNLOGGED` looks like `VACUUM FULL`.
         let may_be_unlogged =
             own.is_some_and(|own| is_rewritten || (!table.has_reliable_version && is_unexplained(own)));
@@ -353,11 +355,12 @@ impl Tables {
         });
         let attached = added.iter().filter(|part| part.was_attached).map(|part| Difference::PartitionAttached(part.id));
         let others = found([
-            (table.columns.iter().any(is_changed), Difference::ColumnsChanged),
-            (!has_wider_key && (table.key != state.key || of_key().any(is_changed)), Difference::KeyChanged),
-            (has_wider_key || (is_rewritten && table.key_version != state.key_version), Difference::KeyRewritten),
+            (!changed.is_empty(), Difference::ColumnsChanged),
+            (table.key != state.key || changed.into_iter().any(is_in_key), Difference::KeyChanged),
+            (!widened.is_empty(), Difference::KeyWidened),
+            (is_rewritten && widened.is_empty() && table.key_version != state.key_version, Difference::KeyRewritten),
             (kept.len() < stored.len(), Difference::PartitionRemoved),
-            (is_rewritten, Difference::Rewritten),
+            (is_rewritten && (widened.is_empty() || has_new_column), Difference::Rewritten),
             (may_be_unlogged, Difference::PossiblyUnlogged),
         ]);
         attached.chain(moved).chain(others).collect()
@@ -399,10 +402,9 @@ impl Difference {
         const MISSED: Damage = Known("targets keep the rows that were deleted meanwhile");
         const UNLOGGED: Damage = Suspected("if it was unlogged for a time, targets missed the changes of that time");
         const EMPTIED: Damage = Suspected("if that was truncated or unlogged by itself, targets missed the changes");
-        const SHIFTED: Damage = Suspected(
-            "if the key's values changed, or its type did and the topic is compacted or has several partitions, targets \
-             may keep its rows under their old keys",
-        );
+        const SHIFTED: Damage =
+            Suspected("if the key's values changed, targets may keep its rows under their old keys");
+        const CONVERTED: Damage = Suspected("if ALTER ... USING changed any of its values, targets keep the old ones");
         const LACKING: Damage = Known("its topic does not get all changes; see docs/develop/change-capture.md#gaps");
         match self {
             Self::Added => ("is newly captured", Damage::None),
@@ -416,6 +418,7 @@ impl Difference {
             }
             Self::KeyChanged => ("has another key", Known("targets may keep its rows under their old keys")),
             Self::KeyRewritten => ("has an altered key column", SHIFTED),
+            Self::KeyWidened => ("has a key of another integer type", CONVERTED),
             Self::Republished => ("was not captured or published all the time", MISSED),
             Self::Unpublished => ("has left the publication", LOST),
             Self::Dropped => ("was dropped", REMOVED),

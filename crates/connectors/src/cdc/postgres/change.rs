@@ -24,7 +24,7 @@ use crate::cdc::records::table::{Table, Uniqueness};
 #[derive(Default)]
 pub(crate) struct Changes {
     /// By OID, the tables whose keys may have to be read again, as they were at the time of the change.
-    keyed: HashMap<u32, Keyed>,
+    pub(crate) keyed: HashMap<u32, Keyed>,
 }
 
 /// The circumstances of a change.
@@ -37,14 +37,6 @@ pub(crate) struct Context<'a> {
 }
 
 impl Changes {
-    pub(crate) fn on_begin(&mut self) {
-        self.keyed.clear();
-    }
-
-    pub(crate) fn take_keyed(&mut self, oid: u32) -> Option<Keyed> {
-        self.keyed.remove(&oid)
-    }
-
     /// The inner error is that of a change that cannot become a record.
     pub(crate) async fn write(
         &mut self,

@@ -8,7 +8,7 @@ use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use vltava_host::task::{self, JoinHandle};
+use vltava_host::task;
 
 use super::connection::Connection;
 use super::endpoint::{Endpoint, Protocol};
@@ -18,37 +18,27 @@ const INTERVAL: Duration = Duration::from_secs(2);
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Gets the error and closes when the database has stopped answering, also while nobody polls the source.
+pub(crate) type Watchdog = watch::Receiver<String>;
+
 /// Has its own connection and task, because the source's connections may rightly be silent for any time.
-pub(crate) struct Watchdog {
-    task: JoinHandle<anyhow::Error>,
-    /// Closes when the database has stopped answering, also while nobody polls the source.
-    pub(crate) alive: watch::Receiver<()>,
-}
-
-impl Watchdog {
-    pub(crate) fn start(mut connection: Connection) -> Self {
-        let (sender, alive) = watch::channel(());
-        let task = task::spawn(async move {
-            let _sender = sender;
-            loop {
-                if let Err(error) = number(&mut connection, "SELECT 1").await {
-                    return error;
-                }
-                sleep(INTERVAL).await;
+pub(crate) fn start_watchdog(mut connection: Connection) -> Watchdog {
+    let (sender, watchdog) = watch::channel(String::new());
+    let failure = async move {
+        loop {
+            if let Err(error) = number(&mut connection, "SELECT 1").await {
+                return error;
             }
-        });
-        Self { task, alive }
-    }
-
-    pub(crate) async fn failure(&mut self) -> anyhow::Error {
-        (&mut self.task).await.unwrap_or_else(anyhow::Error::from)
-    }
-}
-
-impl Drop for Watchdog {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
+            sleep(INTERVAL).await;
+        }
+    };
+    task::spawn(async move {
+        tokio::select! {
+            error = failure => drop(sender.send_replace(format!("{error:#}"))),
+            () = sender.closed() => {}
+        }
+    });
+    watchdog
 }
 
 /// Endless measurements in bytes, with `None` for each that fails. It connects again after a failure.

@@ -12,12 +12,14 @@ use super::connection::Connection;
 use super::identity::{self, Identities};
 use super::slot::{START_OVER, Slot};
 use crate::cdc::machine::MAX_NAMED_TABLES;
+use crate::cdc::machine::survey::PublicationVersion;
 use crate::cdc::records::definition::TableName;
 use crate::cdc::records::options::{Operation, Options};
 use crate::postgres::values::names::quote;
 
-/// The first versions that can publish partitions as their root, and generated columns.
+/// The first versions that can publish partitions as their root, schemas, and generated columns.
 const ROOT_VERSION: u32 = 130_000;
+const SCHEMAS_VERSION: u32 = 150_000;
 const GENERATED_VERSION: u32 = 180_000;
 
 pub(crate) struct Publication {
@@ -38,11 +40,13 @@ enum Mode {
     Disabled,
 }
 
-#[derive(Deserialize)]
-struct Existing {
-    has_all_tables: bool,
-    /// The tables that it names.
-    members: Vec<u32>,
+#[derive(Default, Deserialize)]
+pub(crate) struct Existing {
+    #[serde(flatten)]
+    pub(crate) publication: Option<PublicationVersion>,
+    pub(crate) has_all_tables: bool,
+    /// By the OID of a table or a schema that it names, the OID of the catalog's row that does so.
+    pub(crate) entries: BTreeMap<u32, u32>,
     /// The codes of the operations that it sends.
     operations: String,
 }
@@ -105,7 +109,7 @@ impl Publication {
         self.identities.apply(connection, &captured).await?;
         let wanted: Vec<_> = captured.into_iter().filter(|table| table.is_logged).collect();
         let others = Vec::from_iter(tables.iter().filter(|table| !options.is_signal_table(&table.name)));
-        let (statements, added) = match (self.existing(connection).await?, continued) {
+        let (statements, added) = match (self.existing(connection, server_version).await?, continued) {
             (None, Some(slot)) => bail!(
                 "publication {} does not exist, and a new one would lack the changes since the stored offset; restore \
                  publication.name, or run {} then {START_OVER}",
@@ -114,7 +118,7 @@ impl Publication {
             ),
             (None, None) => (self.creation(&tables, &wanted, options, server_version)?, Vec::new()),
             (Some(existing), _) if self.mode == Mode::Filtered => {
-                let added = wanted.iter().map(|table| table.oid).filter(|oid| !existing.members.contains(oid));
+                let added = wanted.iter().map(|table| table.oid).filter(|oid| !existing.entries.contains_key(oid));
                 (self.alteration(&existing, &others, &wanted, continued.is_some())?, added.collect())
             }
             (Some(_), _) => return Ok(Vec::new()),
@@ -144,10 +148,13 @@ impl Publication {
         Ok(connection.query::<Published>(&query).await?.into_iter().map(|table| (table.oid, table)).collect())
     }
 
-    async fn existing(&self, connection: &mut Connection) -> anyhow::Result<Option<Existing>> {
+    pub(crate) async fn existing(&self, connection: &mut Connection, version: u32) -> anyhow::Result<Option<Existing>> {
+        const SCHEMAS: &str = " UNION ALL SELECT pnnspid, oid FROM pg_publication_namespace WHERE pnpubid = p.oid";
+        let schemas = if version >= SCHEMAS_VERSION { SCHEMAS } else { "" };
         let query = format!(
-            "SELECT puballtables AS has_all_tables, \
-                ARRAY(SELECT prrelid::int8 FROM pg_publication_rel WHERE prpubid = p.oid) AS members, \
+            "SELECT oid::int8 AS id, xmin::text::int8 AS version, puballtables AS has_all_tables, \
+                (SELECT coalesce(json_object_agg(prrelid::int8, e.oid::int8), '{{}}') \
+                FROM (SELECT prrelid, oid FROM pg_publication_rel WHERE prpubid = p.oid{schemas}) e) AS entries, \
                 concat(CASE WHEN pubinsert THEN 'c' END, CASE WHEN pubupdate THEN 'u' END, \
                 CASE WHEN pubdelete THEN 'd' END, CASE WHEN pubtruncate THEN 't' END) AS operations \
             FROM pg_publication p WHERE pubname = {}",
@@ -200,7 +207,7 @@ impl Publication {
             "publication {} is for all tables, and cannot be filtered; set publication.autocreate.mode=all_tables",
             self.name
         );
-        let is_member = |table: &&Listed| existing.members.contains(&table.oid);
+        let is_member = |table: &&Listed| existing.entries.contains_key(&table.oid);
         let added = table_list(wanted.iter().copied().filter(|table| !is_member(table)));
         let is_unwanted = |table: &&Listed| wanted.iter().all(|wanted| wanted.oid != table.oid);
         let dropped = table_list(tables.iter().copied().filter(is_member).filter(is_unwanted));
@@ -219,19 +226,17 @@ impl Publication {
         Ok(statements.join(" "))
     }
 
-    /// Warns of what an existing publication breaks or leaves out. Stopping would only retain WAL. Returns whether it
+    /// Warns of what an existing publication leaves out. Stopping would only retain WAL. Returns whether it
     /// leaves out operations.
-    pub(crate) async fn review(
+    pub(crate) fn review(
         &self,
-        connection: &mut Connection,
+        Existing { operations, .. }: &Existing,
         options: &Options,
         tables: &[Listed],
         published: &BTreeMap<u32, Published>,
         batch: &mut SourceBatch,
-    ) -> anyhow::Result<bool> {
+    ) -> bool {
         let name = escape_identifier(&self.name);
-        identity::review(connection, &self.name, batch).await?;
-        let operations = self.existing(connection).await?.map(|existing| existing.operations).unwrap_or_default();
         // By default a truncate is skipped with a gap, for which the stream must have it.
         let is_unwanted = |operation| options.has_skipped_operations && options.skipped.contains(&operation);
         let is_missing = |operation: &Operation| !is_unwanted(*operation) && !operations.contains(operation.code());
@@ -265,7 +270,7 @@ impl Publication {
             };
             batch.warn(format!("the changes of {} are not published under that name; {remedy}", table.name));
         }
-        Ok(omits_operations)
+        omits_operations
     }
 }
 

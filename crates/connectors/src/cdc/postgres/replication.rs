@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use vltava_host::task;
 
 use super::connection::{Connection, Reader};
+use super::monitor::Watchdog;
 use crate::cdc::machine::position::Lsn;
 
 /// Far below any sensible `wal_sender_timeout`, so the server's requests for a reply need no handling.
@@ -46,7 +47,7 @@ impl Replication {
         [slot, publication]: [&str; 2],
         server_version: u32,
         start: Lsn,
-        alive: watch::Receiver<()>,
+        alive: Watchdog,
     ) -> anyhow::Result<Self> {
         // Replication commands have no escapes but doubled quotes.
         let publication = escape_identifier(publication).replace('\'', "''");
@@ -89,7 +90,7 @@ impl Replication {
 async fn report(
     mut writer: impl AsyncWrite + Unpin,
     mut confirmed: watch::Receiver<Lsn>,
-    alive: watch::Receiver<()>,
+    alive: Watchdog,
 ) -> std::io::Result<()> {
     const LENGTH: u32 = 4 + 1 + 4 * 8 + 1;
     loop {

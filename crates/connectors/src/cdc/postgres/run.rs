@@ -1,9 +1,8 @@
 //! One run of the connector: takes the machine's next step, carries it out, and reports the offset.
 
-use anyhow::Context as _;
-use tokio::sync::watch;
+use anyhow::{Context as _, bail};
 use tokio::time::{Instant, sleep};
-use vltava_connect_api::SourceBatch;
+use vltava_connect_api::{KeyCheck, SourceBatch};
 use vltava_host::clock;
 
 use super::connection::ServerError;
@@ -15,23 +14,22 @@ use super::snapshot::Snapshot;
 use super::stream::{self, Stream};
 use super::survey::Surveyor;
 use crate::cdc::machine::position::Lsn;
-use crate::cdc::machine::{Checkpoint, Machine, Notice, Step};
+use crate::cdc::machine::{Checkpoint, Notice, Step};
 
-pub(crate) struct Run {
-    steps: Steps,
-    /// Absent without a slot.
-    watchdog: Option<Watchdog>,
-}
+const REKEYED: &str = "have another type, and so other bytes: if its topic is compacted or has several partitions, a \
+    target that has not read the earlier records yet may keep deleted or outdated rows";
 
 /// The machine, and what its steps keep open.
-struct Steps {
-    session: Session,
+pub(crate) struct Run {
+    pub(crate) session: Session,
+    /// Absent without a slot.
+    watchdog: Option<Watchdog>,
     snapshot: Option<Snapshot>,
     stream: Option<Stream>,
     /// A step that takes several batches. While it runs, it has the session's connection.
     read: Option<Read>,
-    /// The end of the latest offset that the worker has committed in this run.
-    committed: Lsn,
+    /// The end of the latest offset that the worker has committed in this run. The server may discard what precedes it.
+    pub(crate) committed: Lsn,
     /// Starts `source.sequence` until the first stream's first commit.
     last_commit: Option<Lsn>,
     heartbeat_at: Instant,
@@ -53,35 +51,21 @@ impl Run {
         clock: Clock,
     ) -> Self {
         let (committed, heartbeat_at) = (Lsn(0), Instant::now());
-        let steps = Steps { session, snapshot, stream: None, read: None, committed, last_commit, heartbeat_at, clock };
-        Self { steps, watchdog }
-    }
-
-    pub(crate) const fn machine(&self) -> &Machine {
-        &self.steps.session.machine
-    }
-
-    /// Lets the server discard the transactions before `end`.
-    pub(crate) const fn on_commit(&mut self, end: Lsn) {
-        self.steps.committed = end;
+        Self { session, watchdog, snapshot, stream: None, read: None, committed, last_commit, heartbeat_at, clock }
     }
 
     pub(crate) async fn poll(&mut self, batch: &mut SourceBatch) -> anyhow::Result<()> {
-        match &mut self.watchdog {
-            None => self.steps.take(None, batch).await?,
-            Some(watchdog) => tokio::select! {
-                biased;
-                taken = self.steps.take(Some(watchdog.alive.clone()), batch) => taken?,
-                error = watchdog.failure() => return Err(error),
-            },
+        let Some(mut watchdog) = self.watchdog.clone() else { return self.take_step(batch).await };
+        tokio::select! {
+            biased;
+            taken = self.take_step(batch) => taken,
+            _ = watchdog.changed() => bail!("{}", *watchdog.borrow()),
         }
-        self.report(batch);
-        Ok(())
     }
 
     /// Completes a batch with the machine's notices and its offset.
-    pub(crate) fn report(&mut self, batch: &mut SourceBatch) {
-        let session = &mut self.steps.session;
+    pub(crate) async fn report(&mut self, batch: &mut SourceBatch, key_check: Option<&KeyCheck>) {
+        let session = &mut self.session;
         batch.gaps.iter_mut().for_each(|gap| session.machine.record_gap(gap));
         for notice in session.machine.take_notices() {
             match notice {
@@ -89,6 +73,17 @@ impl Run {
                 Notice::Warning(text) => batch.warn(text),
                 Notice::Gap(text) => batch.report_gap(text),
                 Notice::Repaired => batch.withdraw_gaps(),
+                Notice::KeyWidened(table) => {
+                    let name = table.split_once('.').filter(|_| !session.options.policy.merges_topics);
+                    let topic = name.map(|(schema, name)| session.options.naming.topic(schema, name));
+                    if let Some(key_check) = key_check
+                        && key_check(topic).await
+                    {
+                        let mut gap = format!("the keys of table {table} {REKEYED}");
+                        session.machine.record_gap(&mut gap);
+                        batch.report_gap(gap);
+                    }
+                }
             }
         }
         if let Some(checkpoint) = session.machine.checkpoint(!batch.records.is_empty()) {
@@ -96,10 +91,8 @@ impl Run {
             batch.needs_commit = checkpoint == Checkpoint::Commit;
         }
     }
-}
 
-impl Steps {
-    async fn take(&mut self, alive: Option<watch::Receiver<()>>, batch: &mut SourceBatch) -> anyhow::Result<()> {
+    async fn take_step(&mut self, batch: &mut SourceBatch) -> anyhow::Result<()> {
         let session = &mut self.session;
         if let Some(stream) = self.stream.as_ref().filter(|_| session.machine.may_confirm()) {
             stream.replication.confirm(self.committed);
@@ -120,15 +113,15 @@ impl Steps {
                 let stream = match &mut self.stream {
                     Some(stream) => stream,
                     None => {
-                        let opened = Stream::open(session, self.last_commit.take(), alive.expect("a slot is watched"));
-                        self.stream.insert(opened.await?)
+                        let watchdog = self.watchdog.clone().expect("a slot is watched");
+                        self.stream.insert(Stream::open(session, self.last_commit.take(), watchdog).await?)
                     }
                 };
                 stream.poll(session, self.snapshot.as_mut(), batch).await?;
                 self.beat(batch).await?;
             }
             Step::Reread { table, keys, transaction } => {
-                let keyed = self.stream.as_mut().and_then(|stream| stream.changes.take_keyed(table));
+                let keyed = self.stream.as_mut().and_then(|stream| stream.changes.keyed.remove(&table));
                 let keyed = keyed.expect("the stream has noted the keys");
                 self.read = Read::keys(table, &keyed, &keys, transaction, session, batch).await?;
             }

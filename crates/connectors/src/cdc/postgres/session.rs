@@ -11,7 +11,6 @@ use super::endpoint::Endpoint;
 use super::publication::Publication;
 use super::slot::Slot;
 use crate::cdc::machine::offset::Offset;
-use crate::cdc::machine::start::Policy;
 use crate::cdc::machine::{Machine, stored};
 use crate::cdc::records::events::Events;
 use crate::cdc::records::options::Options;
@@ -20,7 +19,6 @@ pub(crate) const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 
 pub(crate) struct Session {
     pub(crate) machine: Machine,
-    pub(crate) policy: Policy,
     pub(crate) options: Arc<Options>,
     pub(crate) database: Database,
     /// For the catalog and other short statements.
@@ -39,7 +37,7 @@ pub(crate) struct Database {
 /// Limits a batch's memory, and the time until the worker can commit or stop.
 #[derive(Default)]
 pub(crate) struct Budget {
-    messages: usize,
+    pub(crate) messages: usize,
     bytes: usize,
 }
 
@@ -87,12 +85,10 @@ impl Budget {
         self.bytes += bytes + fields * Self::FIELD_BYTES;
     }
 
-    pub(crate) const fn is_used(&self) -> bool {
-        self.messages > 0
-    }
-
+    /// A gap ends a batch, because the positions within a batch do not record it.
     pub(crate) const fn is_spent(&self, batch: &SourceBatch) -> bool {
-        self.messages >= Self::MAX_MESSAGES
+        !batch.gaps.is_empty()
+            || self.messages >= Self::MAX_MESSAGES
             || batch.records.len() >= Self::MAX_MESSAGES
             || self.bytes >= SourceBatch::MAX_BYTES
     }

@@ -26,8 +26,6 @@ pub(crate) const START_OVER: &str = "stop the connector, reset its offsets (DELE
 pub(crate) struct Slot {
     pub(crate) name: String,
     is_failover: bool,
-    /// Whether to continue from a slot that is ahead of the offset.
-    pub(crate) is_trusted: bool,
 }
 
 #[derive(Deserialize)]
@@ -42,7 +40,6 @@ struct SlotState {
 
 impl Slot {
     pub(crate) fn new(config: &Config) -> Result<Self, ConfigError> {
-        const STRATEGY: &str = "offset.mismatch.strategy";
         let name = config.text("slot.name")?.to_owned();
         if name.len() > MAX_NAME_BYTES || !name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_')) {
             let problem = format!("use at most {MAX_NAME_BYTES} lower-case letters, digits and underscores");
@@ -53,12 +50,7 @@ impl Slot {
         {
             config.warn("plugin.name", "the connector always uses pgoutput");
         }
-        if config.text(STRATEGY)?.eq_ignore_ascii_case("no_validation") {
-            config.warn(STRATEGY, "a slot that is ahead of the offset stops the task");
-        }
-        let strategies =
-            [("trust_offset", false), ("no_validation", false), ("trust_slot", true), ("trust_greater_lsn", true)];
-        Ok(Self { name, is_failover: config.flag("slot.failover")?, is_trusted: config.choice(STRATEGY, &strategies)? })
+        Ok(Self { name, is_failover: config.flag("slot.failover")? })
     }
 
     pub(crate) async fn position(&self, connection: &mut Connection) -> anyhow::Result<SlotPosition> {

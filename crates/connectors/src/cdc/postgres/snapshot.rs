@@ -76,7 +76,7 @@ impl Snapshot {
         cursor: &Cursor,
     ) -> anyhow::Result<Self> {
         let mut tables = catalog::tables(&mut connection).await?;
-        if options.snapshot_mode != SnapshotMode::InitialOnly {
+        if options.policy.snapshot_mode != SnapshotMode::InitialOnly {
             // Their rows are read under the names that their changes have.
             let relatives = published_as_relatives(&tables, &published, |name| options.snapshots(name));
             tables.retain(|it| !relatives.contains(&it.oid) || options.queries.contains_key(&it.name.to_string()));
@@ -151,7 +151,7 @@ impl Snapshot {
             let resume = predecessors[index].as_ref().and_then(|row| Some(to_offsets(&row.offset(&base)?, &prefix)));
             Position::new(format!("a row of the snapshot for topic {}", topics[index]), resume)
         });
-        if budget.is_used() {
+        if budget.messages > 0 {
             let cursor = self.resumable_row().and_then(|row| row.offset(session.machine.offset())?.cursor);
             session.machine.on_snapshot_rows(cursor, time_us);
         }
@@ -232,7 +232,7 @@ impl Snapshot {
             let returned = returned.with_context(|| format!("the snapshot query of {name} is invalid"))?;
             (query.clone(), None, Some(place_columns(&mut definition, &returned, options, batch)?))
         } else {
-            let order = Order::new(&definition, session.policy.is_exactly_once);
+            let order = Order::new(&definition, options.policy.is_exactly_once);
             let cursor = session.machine.offset().cursor.as_ref().filter(|cursor| cursor.table == listed.oid);
             let last = cursor.and_then(|cursor| cursor.last.as_ref()).zip(order.as_ref());
             let last = last.filter(|(last, order)| last.order == order.checksum());

@@ -13,7 +13,7 @@ use vltava_connect_api::SourceBatch;
 use super::change::must_repeat;
 use super::connection::{BEGIN_SNAPSHOT, Connection};
 use super::endpoint::Protocol;
-use super::monitor::Watchdog;
+use super::monitor::start_watchdog;
 use super::order::Order;
 use super::run::{Clock, Run};
 use super::server;
@@ -24,7 +24,7 @@ use super::survey::Surveyor;
 use crate::cdc::machine::offset::Offset;
 use crate::cdc::machine::position::Lsn;
 use crate::cdc::machine::signal::Signal;
-use crate::cdc::machine::start::{Decision, Plan, Policy, Refusal, SlotPosition, SnapshotMode, decide};
+use crate::cdc::machine::start::{Decision, Plan, Refusal, SlotPosition, SnapshotMode, decide};
 use crate::cdc::machine::survey::Survey;
 use crate::cdc::machine::{Machine, Opened};
 use crate::cdc::records::events::Events;
@@ -40,7 +40,6 @@ pub(crate) struct Request {
     pub(crate) options: Arc<Options>,
     pub(crate) database: Database,
     pub(crate) events: Events,
-    pub(crate) is_exactly_once: bool,
     /// Those that have arrived outside the stream.
     pub(crate) signals: Vec<Signal>,
     /// Takes a description of what the start waits for.
@@ -64,15 +63,8 @@ struct Opening<'a> {
 
 impl Request {
     pub(crate) async fn start(self, stored: Option<Offset>, batch: &mut SourceBatch) -> anyhow::Result<Started> {
-        let Self { options, database, events, is_exactly_once, signals, waits } = self;
-        let policy = Policy {
-            snapshot_mode: options.snapshot_mode,
-            trusts_slot: database.slot.is_trusted,
-            is_exactly_once,
-            reports_transactions: options.has_transaction_metadata,
-            merges_topics: options.merges_topics,
-            reports_suspected_gaps: options.reports_suspected_gaps,
-        };
+        let Self { options, database, events, signals, waits } = self;
+        let policy = options.policy;
         let mut sql = database.endpoint.connect(Protocol::Sql).await?;
         let server_version = sql.value("SHOW server_version_num", 0).await?.parse()?;
         ensure!(server_version >= MIN_SERVER_VERSION, "change capture needs PostgreSQL 12 or later");
@@ -83,22 +75,20 @@ impl Request {
             let opened = opening.without_slot(&plan).await?;
             (plan, opened, None)
         } else {
-            let (decision, replication, slot) = opening.decide(stored, policy).await?;
+            let (decision, replication, slot) = opening.decide(stored).await?;
             let mut plan = match decision {
                 Decision::Run(plan) => plan,
                 Decision::Record(offset) => return Ok(Started::Lost(Box::new(offset))),
             };
             plan.offset.signals.extend(signals);
             let opened = opening.with_slot(&plan, replication, slot, batch).await?;
-            (plan, opened, Some(Watchdog::start(database.endpoint.connect(Protocol::Sql).await?)))
+            (plan, opened, Some(start_watchdog(database.endpoint.connect(Protocol::Sql).await?)))
         };
         let (last_commit, clock) = (plan.continues.then_some(plan.offset.progress.end), Clock::start());
         let machine = Machine::new(policy, plan, opened, clock.now_ms());
         let machine = machine.map_err(|cause| must_repeat(cause, snapshot.as_ref()))?;
-        let session = Session { machine, policy, options, database, sql, server_version, events };
-        let mut run = Run::new(session, snapshot, watchdog, last_commit, clock);
-        run.report(batch);
-        Ok(Started::Running(Box::new(run)))
+        let session = Session { machine, options, database, sql, server_version, events };
+        Ok(Started::Running(Box::new(Run::new(session, snapshot, watchdog, last_commit, clock))))
     }
 }
 
@@ -113,11 +103,7 @@ impl Opening<'_> {
         self.opened(plan, connection, position, None, Vec::new()).await
     }
 
-    async fn decide(
-        &mut self,
-        stored: Option<Offset>,
-        policy: Policy,
-    ) -> anyhow::Result<(Decision, Connection, SlotPosition)> {
+    async fn decide(&mut self, stored: Option<Offset>) -> anyhow::Result<(Decision, Connection, SlotPosition)> {
         let Database { endpoint, slot, .. } = self.database;
         ensure!(
             self.sql.value("SHOW wal_level", 0).await? == "logical",
@@ -130,7 +116,7 @@ impl Opening<'_> {
         let (position, history) =
             (slot.idle_position(self.sql).await?, stored.as_ref().and_then(|it| it.history.as_ref()));
         let server = server::identify(&mut replication, history, position).await?;
-        match decide(stored, &server, policy) {
+        match decide(stored, &server, self.options.policy) {
             Ok(decision) => Ok((decision, replication, position)),
             Err(Refusal::Lost(loss)) => Err(slot.refuse(&loss, position)),
             Err(refusal @ Refusal::IncompleteSnapshot) => {

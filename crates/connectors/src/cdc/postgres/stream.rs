@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use futures::FutureExt as _;
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use vltava_connect_api::{Position, SourceBatch};
 use vltava_host::clock;
@@ -12,6 +11,7 @@ use vltava_host::clock;
 use super::change::{Changes, Context};
 use super::descriptions::Descriptions;
 use super::endpoint::Protocol;
+use super::monitor::Watchdog;
 use super::pgoutput::{Change, Message};
 use super::replication::{Frame, Replication};
 use super::session::{Budget, Database, POLL_TIMEOUT, Session, to_offsets};
@@ -40,11 +40,7 @@ struct Mark {
 }
 
 impl Stream {
-    pub(crate) async fn open(
-        session: &mut Session,
-        last_commit: Option<Lsn>,
-        alive: watch::Receiver<()>,
-    ) -> anyhow::Result<Self> {
+    pub(crate) async fn open(session: &mut Session, last_commit: Option<Lsn>, alive: Watchdog) -> anyhow::Result<Self> {
         let (Database { endpoint, slot, publication }, start) = (&session.database, session.machine.stream_start());
         slot.idle_position(&mut session.sql).await?;
         let (connection, names) = (endpoint.connect(Protocol::Replication).await?, [&*slot.name, &*publication.name]);
@@ -146,7 +142,7 @@ impl Stream {
                 let last_commit = events.provenance.last_commit;
                 events.provenance =
                     Provenance { time_us, transaction: Some(id.into()), last_commit, ..Provenance::default() };
-                self.changes.on_begin();
+                self.changes.keyed.clear();
                 self.descriptions.on_begin(session, batch).await?;
                 admission
             }

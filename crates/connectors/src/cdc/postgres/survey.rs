@@ -2,26 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use postgres_protocol::escape::escape_literal;
 use serde::Deserialize;
 use vltava_connect_api::SourceBatch;
 
 use super::catalog::{self, Listed};
 use super::connection::{BEGIN_SNAPSHOT, Connection, LOCK_NOT_AVAILABLE, ServerError, YIELD_LOCKS};
 use super::order::INTEGER_OIDS;
-use super::publication::{Publication, Published, published_as_relatives};
-use super::server;
+use super::publication::{Existing, Publication, Published, published_as_relatives};
+use super::{identity, server};
 use crate::cdc::machine::position::Lsn;
 use crate::cdc::machine::start::SnapshotMode;
 use crate::cdc::machine::survey::{
-    Deficiency, ObservedColumn, ObservedPart, ObservedTable, PublicationVersion, Readability, Survey, key_checksum,
-    label_checksum, shape,
+    Deficiency, ObservedColumn, ObservedPart, ObservedTable, Readability, Survey, key_checksum, label_checksum, shape,
 };
 use crate::cdc::records::definition::TableName;
 use crate::cdc::records::options::{Operation, Options};
-
-/// The first version that publishes schemas.
-const SCHEMAS_VERSION: u32 = 150_000;
 
 /// Types, and their arrays where there are two.
 const INT4_OID: u32 = 23;
@@ -88,15 +83,6 @@ struct Placement {
     moved_by: u32,
 }
 
-#[derive(Default, Deserialize)]
-struct Members {
-    #[serde(flatten)]
-    publication: Option<PublicationVersion>,
-    has_all_tables: bool,
-    /// By the OID of a table or a schema, the OID of the catalog's row that publishes it.
-    entries: Vec<(u32, u32)>,
-}
-
 impl Surveyor<'_> {
     /// Takes a survey in a transaction of its own.
     pub(crate) async fn take(self, connection: &mut Connection, batch: &mut SourceBatch) -> anyhow::Result<Survey> {
@@ -137,9 +123,10 @@ impl Surveyor<'_> {
         }
         let (tables, published) =
             (catalog::tables(connection).await?, self.publication.published(connection, None).await?);
-        let omits_operations = self.publication.review(connection, self.options, &tables, &published, batch).await?;
-        let (placements, members) = (placements(connection).await?, self.members(connection).await?);
-        let entries: BTreeMap<_, _> = members.entries.iter().copied().collect();
+        let existing = self.publication.existing(connection, self.server_version).await?.unwrap_or_default();
+        identity::review(connection, &self.publication.name, batch).await?;
+        let omits_operations = self.publication.review(&existing, self.options, &tables, &published, batch);
+        let placements = placements(connection).await?;
         let mut parts = BTreeMap::<_, Vec<_>>::new();
         for (oid, placement) in &placements {
             lineage(&placements, *oid).for_each(|table| parts.entry(table.part.id).or_default().push(placement.part));
@@ -153,9 +140,9 @@ impl Surveyor<'_> {
             let mut table = self.observe(names[&oid], details, published, batch);
             table.parts = parts.remove(&oid).unwrap_or_default();
             if published.is_some() {
-                let found = members.of(&entries, lineage(&placements, oid));
+                let found = existing.memberships(lineage(&placements, oid));
                 table.is_published_since_creation = found.iter().any(|(entry, link)| *entry < oid && *link == 0);
-                table.may_be_unlogged = !entries.contains_key(&oid);
+                table.may_be_unlogged = !existing.entries.contains_key(&oid);
                 table.memberships = found.iter().map(|(entry, link)| entry ^ link).collect();
             }
             table.deficiency = match published {
@@ -172,7 +159,7 @@ impl Surveyor<'_> {
         let newest_label = labels.iter().map(|label| label.oid).max().unwrap_or(0);
         Ok(Survey {
             position,
-            publication: members.publication,
+            publication: existing.publication,
             selection: self.options.selection,
             newest: tables.last().map_or(0, |table| table.oid).max(newest_label),
             newest_file: placements.values().map(|placement| placement.part.file).max().unwrap_or(0),
@@ -206,7 +193,7 @@ impl Surveyor<'_> {
         }
         let key = options.key_columns(name, sent.iter().map(|column| &column.name), &key);
         let number = |name: &String| sent.iter().chain(&withheld).find(|it| it.name == *name).map(|it| it.number);
-        let readability = match options.snapshot_mode {
+        let readability = match options.policy.snapshot_mode {
             _ if !options.snapshots(name) => Readability::Excluded,
             SnapshotMode::NoData => Readability::Excluded,
             _ if options.queries.contains_key(&name.to_string()) => Readability::OwnQuery,
@@ -247,35 +234,17 @@ impl Surveyor<'_> {
             ..ObservedTable::default()
         }
     }
-
-    async fn members(self, connection: &mut Connection) -> anyhow::Result<Members> {
-        let schemas = match self.server_version >= SCHEMAS_VERSION {
-            true => {
-                " UNION ALL SELECT json_build_array(pnnspid::int8, n.oid::int8) FROM pg_publication_namespace n \
-                WHERE pnpubid = p.oid"
-            }
-            false => "",
-        };
-        let query = format!(
-            "SELECT oid::int8 AS id, xmin::text::int8 AS version, puballtables AS has_all_tables, \
-                ARRAY(SELECT json_build_array(prrelid::int8, r.oid::int8) FROM pg_publication_rel r \
-                WHERE prpubid = p.oid{schemas}) AS entries \
-            FROM pg_publication p WHERE pubname = {}",
-            escape_literal(&self.publication.name)
-        );
-        Ok(connection.query(&query).await?.pop().unwrap_or_default())
-    }
 }
 
-impl Members {
+impl Existing {
     /// The entries that publish a table. Each comes with a number for the moves that brought the table under it, which
     /// is 0 if the table was created there.
-    fn of<'a>(&self, entries: &BTreeMap<u32, u32>, lineage: impl Iterator<Item = &'a Placement>) -> Vec<(u32, u32)> {
+    fn memberships<'a>(&self, lineage: impl Iterator<Item = &'a Placement>) -> Vec<(u32, u32)> {
         let mut found = Vec::from_iter(self.publication.filter(|_| self.has_all_tables).map(|it| (it.id, 0)));
         let mut moves = 0_u32;
         for Placement { part, schema, moved_by, .. } in lineage {
-            found.extend(entries.get(&part.id).map(|entry| (*entry, moves)));
-            found.extend(entries.get(schema).map(|entry| (*entry, moves.wrapping_add(*moved_by))));
+            found.extend(self.entries.get(&part.id).map(|entry| (*entry, moves)));
+            found.extend(self.entries.get(schema).map(|entry| (*entry, moves.wrapping_add(*moved_by))));
             moves = moves.wrapping_add(if part.was_attached { part.link } else { 0 });
         }
         found

@@ -9,7 +9,7 @@ use vltava_pattern::Pattern;
 use super::definition::TableName;
 use super::filter::{Filter, Patterns, pattern};
 use super::naming::Naming;
-use crate::cdc::machine::start::SnapshotMode;
+use crate::cdc::machine::start::{Policy, SnapshotMode};
 use crate::cdc::values::hex::from_hex;
 use crate::cdc::values::types::Modes;
 use crate::postgres::values::names::MOVED_ROWS_TABLE;
@@ -21,7 +21,7 @@ pub(crate) struct Options {
     pub(crate) database: String,
     pub(crate) naming: Naming,
     pub(crate) modes: Modes,
-    pub(crate) snapshot_mode: SnapshotMode,
+    pub(crate) policy: Policy,
     /// Snapshot queries by `schema.table`.
     pub(crate) queries: BTreeMap<String, String>,
     pub(crate) messages: Filter,
@@ -39,9 +39,6 @@ pub(crate) struct Options {
     pub(crate) skips_invalid_events: bool,
     /// The most rows of a backfill's chunk.
     pub(crate) chunk_size: usize,
-    /// Whether a transform may send several tables to one topic.
-    pub(crate) merges_topics: bool,
-    pub(crate) reports_suspected_gaps: bool,
     /// A checksum of the settings that select columns.
     pub(crate) selection: u32,
     /// As `schema.table`.
@@ -95,6 +92,7 @@ impl Operation {
 impl Options {
     pub(crate) fn new(config: &Config) -> Result<Self, ConfigError> {
         use SnapshotMode::{Always, Initial, InitialOnly, NoData, WhenNeeded};
+        const STRATEGY: &str = "offset.mismatch.strategy";
         let snapshot_modes = [
             ("initial", Initial),
             ("initial_only", InitialOnly),
@@ -111,26 +109,37 @@ impl Options {
         // An idle connector advances its offset, so the slot follows the server's WAL in both modes.
         config.choice("lsn.flush.mode", &[("connector", ()), ("connector_and_driver", ())])?;
         let failure_modes = [("fail", false), ("warn", true), ("skip", true), ("ignore", true)];
+        if config.text(STRATEGY)?.eq_ignore_ascii_case("no_validation") {
+            config.warn(STRATEGY, "a slot that is ahead of the offset stops the task");
+        }
+        let strategies =
+            [("trust_offset", false), ("no_validation", false), ("trust_slot", true), ("trust_greater_lsn", true)];
+        let has_transaction_metadata = config.flag("provide.transaction.metadata")?;
         Ok(Self {
             database: config.text("database.dbname")?.to_owned(),
             naming: Naming::new(config)?,
             modes: Modes::new(config)?,
-            snapshot_mode: config.choice("snapshot.mode", &snapshot_modes)?,
+            policy: Policy {
+                snapshot_mode: config.choice("snapshot.mode", &snapshot_modes)?,
+                trusts_slot: config.choice(STRATEGY, &strategies)?,
+                is_exactly_once: false,
+                reports_transactions: has_transaction_metadata,
+                merges_topics: merges_topics(config),
+                reports_suspected_gaps: config.flag("vltava.suspected.gaps.enable")?,
+            },
             queries: queries(config)?,
             messages: Filter::new(config, "message.prefix")?,
             skipped: skipped_operations(config)?,
             has_skipped_operations: !config.is_defaulted("skipped.operations"),
             has_tombstones: config.flag("tombstones.on.delete")?,
             skips_unchanged: config.flag("skip.messages.without.change")?,
-            has_transaction_metadata: config.flag("provide.transaction.metadata")?,
+            has_transaction_metadata,
             has_context_headers: config.flag("extended.headers.enabled")?,
             placeholder: placeholder(config)?,
             nulls_invalid_values: config
                 .choice("event.converting.failure.handling.mode", &[("fail", false), ("warn", true), ("skip", true)])?,
             skips_invalid_events: config.choice("event.processing.failure.handling.mode", &failure_modes)?,
             chunk_size: config.number("incremental.snapshot.chunk.size", 1)?,
-            merges_topics: merges_topics(config),
-            reports_suspected_gaps: config.flag("vltava.suspected.gaps.enable")?,
             selection: selection(config),
             signal_tables: signal_tables(config),
             replaces_nulls: None,

@@ -183,6 +183,8 @@ impl Connector {
                 Notice::Gap(text) => self.gaps.push(text),
                 Notice::Warning(text) => self.warnings.push(text),
                 Notice::Progress(text) => self.rereads.extend(self.reread.filter(|_| text.contains("incremental"))),
+                // The model's keys keep their bytes.
+                Notice::KeyWidened(_) => {}
                 Notice::Repaired => unreachable!("every table of the model can be read again"),
             }
         }

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use self::connector::Connector;
 use self::database::{Database, Effect, KEYS, part};
+use super::Checkpoint;
 use super::position::Lsn;
 use super::signal::Signal;
 use super::start::{Policy, SnapshotMode};
@@ -66,6 +67,17 @@ fn histories_end_with_equal_tables_or_a_named_gap() {
     strict.iter_mut().for_each(|it| _ = it.run());
     let mut needless = strict.iter().filter(|it| !it.allows_losses).map(History::needless);
     assert!(needless.any(|(gaps, rereads)| gaps > 0 && rereads > 0));
+}
+
+#[test]
+fn a_gap_reaches_the_worker_together_with_its_offset() {
+    let mut history = History::new(1);
+    history.settle();
+    let machine = &mut history.connector.run.as_mut().unwrap().machine;
+    machine.checkpoint(true);
+    assert_eq!(machine.checkpoint(false), None);
+    machine.record_gap(&mut "a TRUNCATE of orders was left out".to_owned());
+    assert_eq!([machine.checkpoint(false), machine.checkpoint(false)], [Some(Checkpoint::Cover), None]);
 }
 
 impl History {
@@ -159,7 +171,7 @@ impl History {
         self.database.invisible = None;
         // Every migration takes room in the log, as do other databases.
         self.database.end.0 += 1;
-        let has_cause = self.database.find(name).is_none() || matches!(kind, 62..67 | 70..75);
+        let has_cause = self.database.find(name).is_none() || matches!(kind, 62 | 63 | 65 | 66 | 70..75);
         let is_captured = self.connector.captured.contains(name);
         self.causes.extend((if is_captured { has_cause } else { matches!(kind, 75..79) }).then_some(name));
         let Some(table) = self.database.find(name) else {
@@ -184,11 +196,16 @@ impl History {
             // `VACUUM FULL`.
             58..60 | 67 => found.replace_files(id, false),
             60..62 => self.truncate(table),
-            // Another type for a value, or a wider one for the key.
-            62..65 => {
+            // `ALTER ... USING` for a value.
+            62..64 => {
                 found.replace_files(id, false);
-                (found.version, found.key_type) = (id, if kind == 64 { id } else { found.key_type });
+                found.version = id;
                 found.rows.values_mut().for_each(|row| *row = (row.0 + 1, row.1 + 1));
+            }
+            // A wider key.
+            64 => {
+                found.replace_files(id, false);
+                (found.version, found.key_type) = (id, id);
             }
             65..67 => {
                 found.column = id;
@@ -371,6 +388,13 @@ impl History {
         }
         let mut warnings = self.connector.warnings.clone();
         warnings.retain(|warning| self.allows_losses && warning.contains("targets missed"));
+        // A wider key can hide another rewrite, of which its warning speaks.
+        let is_converted = |name: &str| [62, 63].iter().any(|kind| trace.contains(&format!("{kind} {name}")));
+        let may_hide =
+            |it: &&String| it.contains("USING") && NAMES.iter().any(|name| it.contains(name) && is_converted(name));
+        if !self.connector.policy.reports_suspected_gaps {
+            warnings.extend(self.connector.warnings.iter().filter(may_hide).cloned());
+        }
         for name in captured.iter().filter(|name| !warnings.iter().any(|warning| warning.contains(**name))) {
             let rows = database.find(name).into_iter().flat_map(|table| &database.tables[&table].rows);
             let mut target = targets.get(name).cloned().unwrap_or_default();
