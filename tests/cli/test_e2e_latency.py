@@ -22,7 +22,8 @@ def test_the_report_and_the_records(compare, bootstrap):
 
 def test_keys_are_empty_by_default_so_a_compacted_topic_takes_them(compare, bootstrap):
     run_vltava("topics", "create", "e2e-compacted", "--config", "cleanup.policy=compact", "-b", bootstrap)
-    compare("kafka-e2e-latency --topic e2e-compacted --num-records 1 --producer-acks all --record-size 1", hide=TIMES, code=0)
+    compare("kafka-e2e-latency --topic e2e-compacted --num-records 1 --producer-acks all --record-size 1",
+            hide=TIMES, code=0)
     lines = run_vltava("consume", "e2e-compacted", "--output", "json", "-b", bootstrap).stdout.splitlines()
     assert [json.loads(line)["key"] for line in lines] == ["", ""]
 
