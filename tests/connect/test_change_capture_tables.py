@@ -401,6 +401,17 @@ def test_autovacuum_does_not_keep_a_table_from_being_published(worker, cluster, 
         source.sql("SELECT pg_reload_conf()")
 
 
+@pytest.mark.long
+def test_a_table_that_leaves_its_published_schema_for_a_moment_is_a_gap(worker, cluster, source, name):
+    source.sql(f"{PLAIN}; INSERT INTO t VALUES (1); CREATE PUBLICATION dbz_publication FOR TABLES IN SCHEMA public")
+    reconfigure(worker, source, name, {})
+    catch_up(worker, source, name)
+    assert not worker.task(name)["gaps"]
+    source.sql("""CREATE SCHEMA s; ALTER TABLE t SET SCHEMA s; DELETE FROM s.t; ALTER TABLE s.t SET SCHEMA public;
+        INSERT INTO t VALUES (2)""")
+    assert expect_copy(worker, cluster, source, name) == [1]
+
+
 def test_the_tables_of_a_sink_are_not_captured(worker, cluster, source, name):
     source.sql(f"""{PLAIN}; CREATE TABLE vltava_moved_rows (LIKE t INCLUDING ALL);
         INSERT INTO t VALUES (1); INSERT INTO vltava_moved_rows VALUES (1)""")
