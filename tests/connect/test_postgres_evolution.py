@@ -10,6 +10,7 @@ from test_postgres import expect_rows
 from harness.connect import TIMEOUT
 from harness.processes import wait_for
 
+OTHER_UUID = "f" + UUID[1:]
 #: As a sink creates them for the first row.
 COLUMNS = """id integer NOT NULL, gone integer NOT NULL, old_name integer NOT NULL, maybe integer NOT NULL,
     postcode integer NOT NULL, answer boolean NOT NULL, weight real NOT NULL, PRIMARY KEY (id)"""
@@ -77,6 +78,16 @@ def test_a_text_key_keeps_the_count_of_days_that_earlier_releases_wrote(make_wor
     write_pairs(cluster, name, [(struct(day, day=20000), value), (struct(day, day=20001), None)])
     make_worker().start(evolving(database, name, name))
     expect_rows(database, f"SELECT * FROM {name}", "20000|2")
+
+
+def test_a_key_that_earlier_releases_respelled_adds_no_second_row(make_worker, cluster, database, name):
+    database.sql(f"CREATE TABLE {name} (id uuid PRIMARY KEY); INSERT INTO {name} VALUES ('{UUID}')")
+    send(cluster, name, {"id": ("string", UUID.upper())})
+    worker = make_worker().start(evolving(database, name, name))
+    assert "would not keep the string" in worker.wait_for_failure(name)["trace"]
+    worker.create(evolving(database, name, name) | {"name": f"{name}_coerced", "vltava.coercion.enable": "true"})
+    send(cluster, name, {"id": ("string", OTHER_UUID.upper())})
+    expect_rows(database, f"SELECT id FROM {name} ORDER BY id", f"{UUID}\n{OTHER_UUID}")
 
 
 def test_captured_text_is_not_respelled_and_a_reread_column_is_no_gap(make_worker, database, name):

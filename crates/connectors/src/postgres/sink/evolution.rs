@@ -114,7 +114,9 @@ fn widening(cell: &Cell<'_>, column: &Column, rules: &Rules, is_marked: bool) ->
         Some(_) => cell.is_captured || is_marked,
         None => spelling::is_respelled(cell, column),
     };
-    if is_text(&to) && !is_new_type {
+    // Earlier releases stored such a key respelled, so as text it would add a second row.
+    let may_be_stored = !is_marked && column.is_key && is_string(|text| is_valid(text.trim_ascii(), column), cell);
+    if is_text(&to) && (!is_new_type || may_be_stored) {
         return None;
     }
     // A captured schema is the source's type, unless it is a plain string, which also stands for decimals and addresses.
@@ -123,7 +125,9 @@ fn widening(cell: &Cell<'_>, column: &Column, rules: &Rules, is_marked: bool) ->
         && cell.is_captured
         && cell.schema.is_some()
         && match column.scalar {
+            _ if column.shape == Shape::Array && !declared.ends_with("[]") => true,
             Scalar::Json => is_text(&declared),
+            Scalar::Integer if is_string(|text| text.contains('.'), cell) => true,
             // A wider number can wait until a value needs it. A view on the column would refuse the change.
             Scalar::Integer => is_text(&to) && !is_text(&declared),
             // The sink has created it for floats, which never arrive as strings.
@@ -133,6 +137,10 @@ fn widening(cell: &Cell<'_>, column: &Column, rules: &Rules, is_marked: bool) ->
         };
     let must_widen = follows_source || !holds(cell, column, rules);
     must_widen.then(|| Change::Widen { column: cell.column.clone(), from, to })
+}
+
+fn is_string(matches: impl Fn(&str) -> bool, cell: &Cell<'_>) -> bool {
+    matches!(&*cell.value, Value::String(text) if matches(text))
 }
 
 /// The column's type under the name that the sink creates it with. `None` if the sink never does.
@@ -336,7 +344,6 @@ mod tests {
             ("boolean", long(2), "widen to text"),
             ("uuid", text("a"), "widen to text"),
             ("uuid", text("D41D8CD98F00B204E9800998ECF8427E"), "widen to text"),
-            ("real", text("1.50"), "widen to text"),
             ("date", text("20260101"), "widen to text"),
             ("interval", text("24 hours"), "widen to text"),
             ("timestamp with time zone", text("2026-01-01T02:00:00+02:00"), "widen to text"),
@@ -358,6 +365,8 @@ mod tests {
             assert_eq!(check(Origin::Plain, CAPTURED, sql_type, "v", field), kept);
         }
         assert_eq!(check(Origin::Marked, CAPTURED, "json", "v", text("[1,  2]")), "widen to text");
+        assert_eq!(check(Origin::Marked, CAPTURED, "text[]", "v", text("{a, b}")), "widen to text");
+        assert_eq!(check(Origin::Marked, CAPTURED, "integer", "v", text("2.0")), "widen to text");
         assert_eq!(check(Origin::Marked, CAPTURED, "integer", "v", long(7)), "write 7");
         assert_eq!(check(Origin::Plain, CAPTURED, "integer", "v", long(7)), "write 7");
     }
@@ -387,7 +396,7 @@ mod tests {
             ("boolean", "false", true, true),
             ("interval", "0", false, true),
             ("integer", " 7", false, true),
-            ("integer", "1.0", false, true),
+            ("integer", "1.0", true, true),
             ("numeric", "12E3", false, true),
             ("boolean", "no", false, true),
             ("integer", "01067", false, false),
@@ -410,10 +419,8 @@ mod tests {
         for (sql_type, given) in [
             ("bigint", "-0"),
             ("boolean", "t"),
-            ("double precision", "1.10"),
             ("double precision", "1e3"),
             ("double precision", "inf"),
-            ("real", "1234567"),
             ("numeric", "-0.0"),
             ("numeric", "1."),
             ("uuid", &UUID.to_uppercase()),
@@ -488,7 +495,10 @@ mod tests {
 
     #[test]
     fn vltavas_capture_tells_whether_a_string_may_be_a_decimal() {
-        for (sql_type, given) in [("double precision", "1.10"), ("integer", "5.00"), ("numeric(9,2)", "1.1")] {
+        for (sql_type, given) in
+            [("double precision", "1.10"), ("real", "1234567"), ("integer", "5.00"), ("numeric(9,2)", "1.1")]
+        {
+            assert!(check(Origin::Plain, CAPTURED, sql_type, "v", text(given)).starts_with("write"), "from Debezium");
             let sent = |is_decimal| from_vltava(record(CAPTURED, "v", text(given)), is_decimal);
             assert_ne!(outcome("", Origin::Foreign, sql_type, &sent(true)), "refuse", "{sql_type}");
             assert_eq!(outcome("", Origin::Foreign, sql_type, &sent(false)), "refuse", "{sql_type}");

@@ -39,15 +39,15 @@ pub(crate) fn is_respelled(cell: &Cell<'_>, column: &Column) -> bool {
 
 fn passes(text: &str, column: &Column, sender: Sender) -> bool {
     use Scalar::{Double, Integer, Money, Numeric, ObjectId, Real};
+    // From any other sender, the string may be a decimal.
     let is_text = sender == Sender::Vltava { has_string_decimals: false };
-    let may_be_decimal = sender == Sender::Vltava { has_string_decimals: true };
     // Other databases have other forms, such as a UUID in upper case, or an instant with its offset.
     let has_own_forms = sender == Sender::OtherDatabase;
     let is_lower_hex = |group: &str| group.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
     match column.scalar {
         Scalar::Boolean => matches!(text, "true" | "false"),
         Numeric { .. } | Real | Double if SPECIAL_NUMBERS.contains(&text) => true,
-        Integer | ObjectId | Real | Double if may_be_decimal && decimal_places(text).is_some() => true,
+        Integer | ObjectId | Real | Double if !is_text && decimal_places(text).is_some() => true,
         Integer | ObjectId => decimal_places(text) == Some(0),
         Real => is_printed_float::<f32>(text, f32::DIGITS),
         Double => is_printed_float::<f64>(text, f64::DIGITS),
