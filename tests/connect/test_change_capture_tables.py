@@ -166,11 +166,15 @@ def test_a_wider_key_is_a_gap_only_if_its_bytes_change_and_its_topic_depends_on_
     single = {"topic.creation.default.partitions": 1, "topic.creation.default.replication.factor": 1}
     several = single | {"topic.creation.default.partitions": 3}
     compacted = single | {"topic.creation.default.cleanup.policy": "compact"}
+    router = {"type": "org.apache.kafka.connect.transforms.RegexRouter", "regex": "(.*)", "replacement": "$1.x"}
+    routed = {"transforms": "r"} | {f"transforms.r.{name}": value for name, value in router.items()}
     #: The key's types, the settings, the number of rows, and the number of gaps.
     cases = {
         "wider_several": ("int", "bigint", schemas | several, 1, 1),
         "wider_compacted": ("int", "bigint", schemas | compacted, 1, 1),
         "wider_single": ("int", "bigint", schemas | single, 1, 0),
+        "wider_routed": ("int", "bigint", schemas | single | routed, 1, 0),
+        "wider_routed_several": ("int", "bigint", schemas | several | routed, 1, 1),
         "wider_empty": ("int", "bigint", schemas | several, 0, 0),
         "wider_plain": ("int", "bigint", several, 1, 0),
         "wider_text": ("varchar(5)", "text", schemas | several, 1, 0),

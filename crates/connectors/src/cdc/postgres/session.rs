@@ -39,6 +39,7 @@ pub(crate) struct Database {
 pub(crate) struct Budget {
     pub(crate) messages: usize,
     bytes: usize,
+    ends_at_gap: bool,
 }
 
 /// The source partition of a connector with this `topic.prefix`.
@@ -80,16 +81,38 @@ impl Budget {
     /// About what a field takes in memory, apart from its value.
     const FIELD_BYTES: usize = 64;
 
+    /// Positions within a batch record no gap, so a gap ends it until the offset has one that no backfill repairs.
+    pub(crate) fn after(offset: &Offset) -> Self {
+        Self { ends_at_gap: offset.gaps.as_ref().is_none_or(|gaps| !gaps.unread_tables.is_empty()), ..Self::default() }
+    }
+
     pub(crate) const fn spend(&mut self, bytes: usize, fields: usize) {
         self.messages += 1;
         self.bytes += bytes + fields * Self::FIELD_BYTES;
     }
 
-    /// A gap ends a batch, because the positions within a batch do not record it.
     pub(crate) const fn is_spent(&self, batch: &SourceBatch) -> bool {
-        !batch.gaps.is_empty()
+        (self.ends_at_gap && !batch.gaps.is_empty())
             || self.messages >= Self::MAX_MESSAGES
             || batch.records.len() >= Self::MAX_MESSAGES
             || self.bytes >= SourceBatch::MAX_BYTES
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn only_the_first_lasting_gap_ends_a_batch() {
+        let (mut offset, mut batch) = (Offset::default(), SourceBatch::default());
+        batch.report_gap("a value was skipped");
+        assert!(Budget::after(&offset).is_spent(&batch));
+        for is_repairable in [true, false] {
+            offset.record_gap("rows differ", BTreeSet::from(["public.t".to_owned()]), is_repairable, 0);
+            assert_eq!(Budget::after(&offset).is_spent(&batch), is_repairable);
+        }
     }
 }

@@ -126,8 +126,8 @@ impl Snapshot {
     pub(crate) async fn poll(&mut self, session: &mut Session, batch: &mut SourceBatch) -> anyhow::Result<bool> {
         let (time_us, transaction) = (clock::now().0 * 1000, Some(self.transaction));
         session.events.provenance = Provenance { time_us, transaction, lsn: self.lsn, ..Provenance::default() };
-        let (mut budget, deadline, mut is_complete) = (Budget::default(), Instant::now() + POLL_TIMEOUT, false);
-        let mut predecessors = Vec::new();
+        let (mut budget, deadline) = (Budget::after(session.machine.offset()), Instant::now() + POLL_TIMEOUT);
+        let (mut predecessors, mut is_complete) = (Vec::new(), false);
         while !is_complete && !budget.is_spent(batch) {
             if self.scan.is_none() && !self.tables.is_empty() {
                 self.start_table(session, batch).await?;

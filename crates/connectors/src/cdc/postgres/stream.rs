@@ -61,7 +61,8 @@ impl Stream {
         batch: &mut SourceBatch,
     ) -> anyhow::Result<()> {
         let (first, revision) = (session.machine.offset().clone(), session.machine.revision());
-        let (mut budget, mut marks, mut has_lingered, started) = (Budget::default(), Vec::new(), false, Instant::now());
+        let (mut budget, mut marks, mut has_lingered, started) =
+            (Budget::after(&first), Vec::new(), false, Instant::now());
         while session.machine.wants_messages() && session.machine.revision() == revision && !budget.is_spent(batch) {
             let frame = match self.replication.next().now_or_never() {
                 Some(frame) => frame?,
