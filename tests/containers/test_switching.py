@@ -16,6 +16,7 @@ from harness.kafka import release_jars
 pytestmark = pytest.mark.timeout(900)
 
 HERE = Path(__file__).parent
+LOCALHOST = "PLAINTEXT://localhost:9092"
 CASES = yaml.safe_load((HERE / "public_compose.yaml").read_text())
 
 
@@ -63,7 +64,7 @@ class Project:
 
     def use(self, action, name, brokers):
         """Runs the application in a service's network, which needs root. Returns the records and committed offsets."""
-        listeners = self.services[name]["environment"][f"{self.vendor.prefix}ADVERTISED_LISTENERS"]
+        listeners = self.services[name]["environment"].get(f"{self.vendor.prefix}ADVERTISED_LISTENERS", LOCALHOST)
         inspect = ["docker", "inspect", "--format", "{{.State.Pid}} {{.ResolvConfPath}}"]
         container = self.compose.run("ps", "--quiet", name).strip()
         pid, resolver = subprocess.check_output([*inspect, container], text=True).split()
@@ -137,6 +138,24 @@ def test_a_public_compose_file_is_taken_over(compose, tmp_path, source):
         project.enter("docker compose run --rm --no-deps -T kafka import-kafka --finalize", name)
     project.compose.run("up", "--detach", "--force-recreate")
     assert project.use("read", names[0], len(names)) == after
+
+
+def test_the_defaults_of_apaches_image_are_taken_over_without_variables(compose, tmp_path):
+    case = {"release": "4.1.0", "volume": "/tmp/kraft-combined-logs", "variables": {}, "options": {"user": "0"}}
+    case["settings"] = {
+        "controller.quorum.voters": "1@localhost:9093", "listeners": "PLAINTEXT://:9092,CONTROLLER://:9093",
+        "advertised.listeners": LOCALHOST, "inter.broker.listener.name": "PLAINTEXT", "log.dirs": case["volume"],
+        "offsets.topic.replication.factor": 1,
+    }  # fmt: skip
+    project = Project(compose, tmp_path, "apache", services_of(case, "apache"))
+    before = project.use("write", "kafka", 1)
+    # Only the stand-in needs them.
+    project.services["kafka"]["environment"] = {}
+    project.edit("kafka", yaml.safe_load(EDIT))
+    assert not re.search("^Changes: .*(listener|voters|replication)", project.check("kafka", status=0), re.MULTILINE)
+    project.enter(SWITCH, "kafka")
+    project.compose.wait_ready("kafka")
+    assert_continues(project.use("write", "kafka", 1), before)
 
 
 def test_a_second_copy_is_not_mixed_with_the_first(tmp_path):

@@ -258,6 +258,19 @@ def test_an_older_release_or_metadata_version_is_taken_over(new_kafka, take_over
 
 
 @pytest.mark.long
+def test_the_check_tells_a_running_controller_without_a_lock_from_a_copy(new_kafka, take_over):
+    kafka = new_kafka("3.3", separate_controller=True).start()
+    (controller,), (node,) = kafka.controllers, take_over(kafka).controllers
+    overrides = [f"--override={name}={value}" for name, value in node.settings.items()]
+    properties = (controller.directory / "server.properties").read_text()
+    assert not (controller.data / ".lock").exists()
+    said = run_vltava("import-kafka", "--check", *overrides, input=properties).stdout
+    assert "ready for the switch, unless the service has its own `command:`" in said
+    kafka.destroy()
+    assert "is an old copy" in run_vltava("import-kafka", "--check", *overrides, input=properties, code=1).stdout
+
+
+@pytest.mark.long
 def test_a_missing_log_directory_is_noticed_without_directory_ids(new_kafka, take_over, tmp_path):
     kafka = new_kafka("3.5")
     spread(kafka)
@@ -290,6 +303,12 @@ def test_a_cluster_from_zookeeper_is_taken_over_once_its_migration_is_final(new_
     for node in [take_over(kafka).brokers[0], take_over(kafka, vltava_import_kafka="false").brokers[0]]:
         assert re.search("with ZooKeeper.*vltava mirror.*docs/start/migration.md", refusal(node))
 
+    # A single broker of Kafka 2.8 never stores the topic ids, and KRaft renames a log without one to `-stray`.
+    broker.jars, logs = jars("3.9"), [path for path in broker.data.iterdir() if path.is_dir()]
+    kafka.start()
+    wait_for("the topic ids", lambda: all((log / "partition.metadata").exists() for log in logs), TIMEOUT)
+    broker.stop()
+
     (like,) = Cluster(tmp_path / "kraft", 1, separate_controller=True, **SETTINGS).controllers
     controller = KafkaNode(like, QUICK_START_JVM, jars("3.9"))
     controller.cluster_id = re.findall("cluster.id=(.*)", (broker.data / "meta.properties").read_text())[0]
@@ -298,7 +317,7 @@ def test_a_cluster_from_zookeeper_is_taken_over_once_its_migration_is_final(new_
     controller.settings |= migration
     quorum = {name: like.settings[name] for name in ["controller.quorum.voters", "controller.listener.names"]}
     broker.settings |= migration | quorum
-    broker.jars, kafka.controllers = jars("3.9"), [controller]
+    kafka.controllers = [controller]
     kafka.start()
     metadata_log = controller.data / "__cluster_metadata-0" / f"{0:020}.log"
     wait_for("the migration", lambda: b"consumer_byte_rate" in metadata_log.read_bytes(), 2 * TIMEOUT, 0.5)
