@@ -33,7 +33,7 @@ ARGUMENTS = {
     "topics show": ["t"], "topics set-replication-factor": ["t 3"],
     "produce": ["t x", "t", "t x --transactional-id id", "absent x"],
     "consume": ["t", "t --follow", "t --group reader", "t --queue q"],
-    "purge": ["t --execute"],
+    "purge": ["t --execute"], "apply": ["--file SETUP --yes"],
     "perf produce": ["t", "t --transaction-ms 10"], "perf consume": ["t"],
     "groups describe": ["g"], "groups members": ["g"], "groups reset": ["g --topic t --to earliest --execute"],
     "groups delete": ["g h"], "streams reset": ["application"],
@@ -110,7 +110,9 @@ def lines(tmp_path):
     item = tmp_path / "t-0"
     item.mkdir()
     (item / f"{0:020}.log").write_bytes(wire.record_batch([b"x"]))
-    return [line.replace("ITEM", str(item)) for line in all_lines()]
+    setup = tmp_path / "setup.yaml"
+    setup.write_text("topics:\n  - name: applied\n")
+    return [line.replace("ITEM", str(item)).replace("SETUP", str(setup)) for line in all_lines()]
 
 
 def run_all(shell: Shell, lines: list[str]) -> dict[str, subprocess.CompletedProcess]:
@@ -187,7 +189,9 @@ def test_a_lost_quorum(tmp_path, lines):
             writer.stdin.write("after\n")
             writer.stdin.flush()
 
+            lines.remove("export")
             results = run_all(Shell(cluster.bootstrap, "--timeout", "6", "--output", "json"), lines)
+            exported = shell.run("export --timeout 6", code=None)
 
             for done in run_kafka_tools(cluster.bootstrap, tmp_path):
                 assert LOST not in done.stdout + done.stderr, done
@@ -200,6 +204,7 @@ def test_a_lost_quorum(tmp_path, lines):
             assert reader.stdout.readline().endswith(" kept\n")
             assert LOST in reader.stderr.readline()
             assert "still trying" in reader.stderr.readline() and reader.poll() is None
+    assert (exported.returncode, exported.stdout, exported.stderr.count(LOST)) == (1, "", 1), exported
     shown = results.pop("topics show t")
     assert (shown.returncode, shown.stderr.count(LOST)) == (1, 1), shown
     assert [row["log_end_offset"] for row in json.loads(shown.stdout)["partitions"]] == [None, None]
@@ -210,7 +215,7 @@ def test_a_lost_quorum(tmp_path, lines):
             assert isinstance(json.loads(done.stdout), list), done
     assert VIEWS <= {line for line, done in results.items() if done.returncode == 0}
     assert results.pop("brokers rebalance --dry-run").returncode == 0
-    changes = ("produce", "consume", "perf", "topics create", "topics delete", "configs set",
+    changes = ("produce", "consume", "perf", "topics create", "topics delete", "configs set", "apply",
                "brokers re", "brokers dr", "brokers ma", "brokers ac", "brokers can-stop", "balancer", "set-aside")
     assert [line for line, done in results.items() if line.startswith(changes) and done.returncode == 0] == []
     assert json.loads(results["brokers"].stdout)[0].keys() == json.loads(healthy.stdout)[0].keys()
