@@ -115,7 +115,7 @@ def test_three_empty_hosts_become_a_secured_and_monitored_cluster(machines):
     assert "<html" in laptop.run("curl -fsS --cacert ca.pem https://b.example.com:9645/")
 
     def prometheus(path):
-        return json.loads(laptop.run(f"curl -s localhost:9090/api/v1/{path}", code=None) or "{}").get("data", {})
+        return json.loads(laptop.run(f"curl -sf localhost:9090/api/v1/{path}", code=None) or "{}").get("data", {})
 
     laptop.run("prometheus --config.file=prometheus.yml --storage.tsdb.path=metrics "
                "--web.listen-address=127.0.0.1:9090 > prometheus.log 2>&1 &")
