@@ -46,7 +46,7 @@ def test_records_by_state_and_blocked_dead_letters(page, new_cluster, tmp_path):
             expect(page.locator(".notice.bad")).to_contain_text("dlq.jobs does not exist")
             page.get_by_role("link", name=NAME).click()
             expect(page.locator(".tile strong")).to_have_text(["5", "1", "3", "2", age])
-            expect(row(page, "console-share-consumer").last).to_have_text("jobs: 0")
+            expect(row(page, "console-share-consumer").filter(has_text="jobs: ")).to_have_text("jobs: 0")
             expect(row(page, "read_committed").last).to_have_text("dlq.jobs")
             page.screenshot(path=tmp_path / "queue.png")
             page.set_viewport_size({"width": 390, "height": 844})
