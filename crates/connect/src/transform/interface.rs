@@ -3,6 +3,7 @@
 use vltava_connect_api::{Config, ConfigError, Data, Kind, Record, Setting, Value, change_event};
 use vltava_connect_converters::{self as converter, Converter};
 
+use super::routing::Routing;
 use super::structs;
 
 pub(super) const PLUGIN_VERSION: Setting = Setting::superseded("plugin.version", "the plugins are built in");
@@ -18,6 +19,11 @@ pub(super) trait Transform: Send + Sync {
     /// Whether the record goes on to [`Transform::apply`]. Otherwise it is dropped.
     fn keeps(&mut self, _: &Record) -> anyhow::Result<bool> {
         Ok(true)
+    }
+
+    /// How it routes records that keep their keys.
+    fn routing(&self) -> Routing<'_> {
+        Routing::Unchanged
     }
 
     /// After an error, the record is not used any more.

@@ -12,6 +12,7 @@ mod listed_fields;
 mod mask_field;
 pub(crate) mod predicate;
 mod regex_router;
+pub(crate) mod routing;
 mod schema_metadata;
 mod structs;
 mod timestamp_converter;
@@ -23,6 +24,7 @@ use vltava_connect_api::{Config, ConfigError, JAVA_WORKERS, Kind, Record, Settin
 use interface::{Arguments, PLUGIN_VERSION, REPLACE_NULL, Target, Transform};
 use listed_fields::ListedFields;
 use predicate::Predicate;
+use routing::{Routes, Routing};
 
 const COMMON_SETTINGS: &[Setting] = &[
     Setting::required("type", Kind::String, "The class of the transform."),
@@ -53,6 +55,15 @@ impl Transforms {
         let steps =
             connector.list("transforms").into_iter().map(|alias| Step::new(connector, worker, alias, is_source));
         Ok(Self { steps: steps.collect::<Result<_, _>>()? })
+    }
+
+    pub(crate) fn routes(&self) -> Routes {
+        let renaming = |step: &Step| match step.transform.routing() {
+            Routing::Unchanged => None,
+            Routing::ByName(renaming) if step.condition.is_none() => Some(Some(renaming.clone())),
+            Routing::ByName(_) | Routing::ByContent => Some(None),
+        };
+        Routes(self.steps.iter().filter_map(renaming).collect())
     }
 
     /// Returns false if the record is filtered out.
@@ -157,6 +168,27 @@ mod tests {
         assert_eq!(check("t.type=RegexRouter t.regex=db-(.*) t.replacement=$1_v2", "null"), "users_v2 - -");
         assert_eq!(check("t.type=RegexRouter t.regex=db t.replacement=x", "null"), "db-users - -");
         assert!(check("t.type=RegexRouter t.regex=db t.replacement=$1", "null").contains("no group 1"));
+    }
+
+    #[test]
+    fn the_destination_of_a_topic_is_known_unless_the_records_decide_it() {
+        let renames = "t.type=RegexRouter t.regex=db-(.*) t.replacement=$1";
+        let predicate = "t.predicate=p predicates=p predicates.p.type=RecordIsTombstone";
+        let unwraps = "t.type=io.debezium.transforms.ExtractNewRecordState";
+        let merges = "t.type=io.debezium.transforms.ByLogicalTableRouter t.topic.regex=db-.* t.topic.replacement=all";
+        for (settings, expected) in [
+            (renames, Some("users")),
+            (merges, Some("all")),
+            (unwraps, Some("db-users")),
+            (&format!("{unwraps} {predicate}"), Some("db-users")),
+            (&format!("{unwraps} t.route.by.field=region"), None),
+            (&format!("{renames} {predicate}"), None),
+            ("t.type=TimestampRouter", None),
+        ] {
+            let config = Config::parse(&format!("transforms=t {settings}").replace(" t.", " transforms.t."));
+            let routes = Transforms::new(&config, &Config::default(), true).unwrap().routes();
+            assert_eq!(routes.destination("db-users").as_deref(), expected, "{settings}");
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@ use vltava_connect_api::time::DateFormat;
 use vltava_connect_api::{Kind, Record, Setting};
 
 use super::interface::{Arguments, Built, Transform};
+use super::routing::Routing;
 
 pub(super) struct TimestampRouter {
     topic_format: String,
@@ -32,6 +33,10 @@ impl TimestampRouter {
 }
 
 impl Transform for TimestampRouter {
+    fn routing(&self) -> Routing<'_> {
+        Routing::ByContent
+    }
+
     fn apply(&mut self, record: &mut Record) -> anyhow::Result<()> {
         let time = self.timestamp_format.format(record.timestamp.context("the record has no timestamp")?.0)?;
         record.topic = self.topic_format.replace("${topic}", &record.topic).replace("${timestamp}", &time).into();

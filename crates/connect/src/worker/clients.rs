@@ -15,6 +15,7 @@ use vltava_protocol::messages::create_topics_request::{CreatableTopic, Creatable
 use vltava_types::ErrorCode;
 
 use crate::Origin;
+use crate::transform::routing::Routes;
 
 pub(super) const OVERRIDE_PREFIXES: [&str; 3] = ["producer.override.", "consumer.override.", "admin.override."];
 
@@ -107,10 +108,11 @@ impl Clients {
     }
 
     /// In doubt, its answer is yes.
-    pub(super) fn key_check(&self, keys_have_schemas: bool) -> KeyCheck {
+    pub(super) fn key_check(&self, keys_have_schemas: bool, routes: Routes) -> KeyCheck {
         let clients = self.clone();
         Box::new(move |topic| {
             let admin = clients.producers_admin();
+            let topic = topic.and_then(|topic| routes.clone().destination(&topic));
             Box::pin(async move { keys_have_schemas && depends_on_key_bytes(admin, topic).await.unwrap_or(true) })
         })
     }

@@ -78,7 +78,7 @@ pub(super) async fn run(
         opened = Output::for_task(context, &options) => opened?,
         () = context.stopped() => return Ok(()),
     };
-    let key_check = context.clients.key_check(stages.key_converter.writes_schemas());
+    let key_check = context.clients.key_check(stages.key_converter.writes_schemas(), stages.transforms.routes());
     source.attach(&context.worker.config.values, output.is_transactional(), key_check);
     source.resume(&offsets)?;
     let mut task = SourceTask {

@@ -144,7 +144,7 @@ impl Source for ChangeSource {
             State::Failed(error) => return Err(std::mem::replace(error, anyhow::anyhow!("the start has failed"))),
         }
         if let State::Running(run) = &mut self.state {
-            run.report(&mut batch, &self.config, self.key_check.as_ref()).await;
+            run.report(&mut batch, self.key_check.as_ref()).await;
         }
         if (self.requests.is_taken || self.requests.signals.is_empty()) && !batch.offsets.is_empty() {
             let partitions = std::mem::take(&mut self.requests).partitions;

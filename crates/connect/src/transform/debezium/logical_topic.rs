@@ -7,7 +7,7 @@ use vltava_connect_api::{Data, Field, Kind, Record, Schema, SchemaCache, Setting
 
 use super::is_envelope;
 use crate::transform::interface::{Arguments, Built, Transform};
-use crate::transform::regex_router::Renaming;
+use crate::transform::routing::{Renaming, Routing};
 use crate::transform::structs::fields;
 
 const CACHE: &str = "the cache has a fixed size";
@@ -79,6 +79,10 @@ impl LogicalTopicRouter {
 }
 
 impl Transform for LogicalTopicRouter {
+    fn routing(&self) -> Routing<'_> {
+        Routing::ByName(&self.topics)
+    }
+
     fn apply(&mut self, record: &mut Record) -> anyhow::Result<()> {
         let Some(topic) = self.topics.matched(&record.topic)?.filter(|topic| !topic.is_empty()) else { return Ok(()) };
         if topic != self.topic {

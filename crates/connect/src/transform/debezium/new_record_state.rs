@@ -11,6 +11,7 @@ use vltava_protocol::batch::RecordHeader;
 
 use super::{field, is_envelope, route, take_field};
 use crate::transform::interface::{Arguments, Built, REPLACE_NULL, Target, Transform};
+use crate::transform::routing::Routing;
 use crate::transform::structs::{fields, member, with_fields};
 
 const MODE: &str = "delete.tombstone.handling.mode";
@@ -146,6 +147,10 @@ impl ExtractNewRecordState {
 }
 
 impl Transform for ExtractNewRecordState {
+    fn routing(&self) -> Routing<'_> {
+        if self.route_field.is_some() { Routing::ByContent } else { Routing::Unchanged }
+    }
+
     fn keeps(&mut self, record: &Record) -> anyhow::Result<bool> {
         let value = &record.value.value;
         if *value == Value::Null {

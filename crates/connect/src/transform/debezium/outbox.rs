@@ -11,7 +11,7 @@ use vltava_types::TimestampMs;
 use super::json_payload::Expansion;
 use super::{field, is_envelope, route, take_field};
 use crate::transform::interface::{Arguments, Built, Transform};
-use crate::transform::regex_router::Renaming;
+use crate::transform::routing::Renaming;
 use crate::transform::structs::member;
 
 const ID: &str = "table.field.event.id";

@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, bail};
 use tokio::time::{Instant, sleep};
-use vltava_connect_api::{Config, KeyCheck, SourceBatch};
+use vltava_connect_api::{KeyCheck, SourceBatch};
 use vltava_host::clock;
 
 use super::connection::ServerError;
@@ -15,7 +15,6 @@ use super::stream::{self, Stream};
 use super::survey::Surveyor;
 use crate::cdc::machine::position::Lsn;
 use crate::cdc::machine::{Checkpoint, Notice, Step};
-use crate::cdc::records::options::routed_topic;
 
 const REKEYED: &str = "have another type, and so other bytes: if its topic is compacted or has several partitions, a \
     target that has not read the earlier records yet may keep deleted or outdated rows";
@@ -65,7 +64,7 @@ impl Run {
     }
 
     /// Completes a batch with the machine's notices and its offset.
-    pub(crate) async fn report(&mut self, batch: &mut SourceBatch, config: &Config, key_check: Option<&KeyCheck>) {
+    pub(crate) async fn report(&mut self, batch: &mut SourceBatch, key_check: Option<&KeyCheck>) {
         let session = &mut self.session;
         batch.gaps.iter_mut().for_each(|gap| session.machine.record_gap(gap));
         for notice in session.machine.take_notices() {
@@ -77,7 +76,7 @@ impl Run {
                 Notice::KeyWidened(table) => {
                     let topic = table.split_once('.').map(|(schema, name)| session.options.naming.topic(schema, name));
                     if let Some(key_check) = key_check
-                        && key_check(topic.and_then(|topic| routed_topic(config, topic))).await
+                        && key_check(topic).await
                     {
                         let mut gap = format!("the keys of table {table} {REKEYED}");
                         session.machine.record_gap(&mut gap);

@@ -284,22 +284,6 @@ fn merges_topics(config: &Config) -> bool {
     config.list("transforms").iter().any(|alias| config.get(&format!("transforms.{alias}.type")).is_some_and(is_router))
 }
 
-/// Where the transforms send the records of `topic`, if its name alone decides that.
-pub(crate) fn routed_topic(config: &Config, topic: String) -> Option<String> {
-    config.list("transforms").iter().try_fold(topic, |topic, alias| {
-        let step = config.section(&format!("transforms.{alias}."));
-        let class = step.get("type")?.trim();
-        if class.ends_with("RegexRouter") && step.get("predicate").is_none() {
-            let regex = step.java_pattern("regex").ok()?;
-            let routed = regex.replace_first(&topic, &regex.replacement(step.get("replacement")?)).ok()?;
-            return Some(if regex.try_match(&topic).ok()? { routed } else { topic });
-        }
-        // An outbox's records have keys of their own.
-        let routes = class.ends_with("Router") || step.get("route.by.field").is_some();
-        (!routes || class.ends_with("EventRouter")).then_some(topic)
-    })
-}
-
 fn selection(config: &Config) -> u32 {
     let lists = ["column.include.list", "column.exclude.list"].map(|name| config.get(name).unwrap_or_default());
     crc32c::crc32c(lists.join("\n").as_bytes())
