@@ -108,6 +108,26 @@ def test_captured_text_is_not_respelled_and_a_reread_column_is_no_gap(make_worke
     assert [worker.task(connector)["gaps"] for connector in (name, own, other)] == [0, 0, 0]
 
 
+def test_text_in_flattened_rows_without_schemas_is_not_respelled(make_worker, database, name):
+    own, other, columns = f"{name}_own", f"{name}_other", "id integer PRIMARY KEY, price double precision, paid boolean"
+    database.sql(f"""CREATE TABLE {name} ({columns}); INSERT INTO {name} VALUES (1, 1.5, true);
+        CREATE TABLE {other} ({columns})""")
+    without_schemas = {}
+    for part in ("key", "value"):
+        without_schemas[f"{part}.converter"] = "org.apache.kafka.connect.json.JsonConverter"
+        without_schemas[f"{part}.converter.schemas.enable"] = "false"
+    worker, topic = make_worker().start(), f"{name}.public.{name}"
+    worker.create(capture(database, name, name) | without_schemas | unwrap() | {"decimal.handling.mode": "string"})
+    for table in (own, other):
+        worker.create(evolving(database, topic, table) | without_schemas)
+        expect_rows(database, f"SELECT * FROM {table}", "1|1.5|t")
+    database.sql(f"""ALTER TABLE {name} ALTER price TYPE text, ALTER paid TYPE text;
+        INSERT INTO {name} VALUES (2, '1.10', 'no')""")
+    expect_rows(database, f"SELECT * FROM {own} ORDER BY id", "1|1.5|true\n2|1.10|no")
+    assert "would not keep the string" in worker.wait_for_failure(other)["trace"]
+    assert database.sql(f"SELECT * FROM {other}") == "1|1.5|t"
+
+
 @pytest.mark.long
 def test_a_column_that_another_task_has_widened_is_not_narrowed(make_worker, cluster, database, name):
     database.sql(f"CREATE TABLE {name} (id integer PRIMARY KEY, v integer)")

@@ -9,6 +9,8 @@ use vltava_connect_api::{Record, Value};
 pub(crate) const RUN_ID: &str = "__debezium.context.runId";
 pub(crate) const CONNECTOR_NAME: &str = "__debezium.context.connectorName";
 pub(crate) const CONNECTOR: &str = "postgresql";
+/// `EventRouter` adds it to each record of an outbox.
+const EVENT_ID: &str = "id";
 
 /// The ASCII codes of `vltava`, and of `vltavs` for decimals as strings. Stored records have them, so they never change.
 const SIGNED_ENDS: [&str; 2] = ["-766c74617661", "-766c74617673"];
@@ -41,6 +43,12 @@ impl Sender {
         };
         if is_other { Self::OtherDatabase } else { Self::Unknown }
     }
+}
+
+/// Whether a value without a schema is a captured row. An outbox's payload keeps the signature, but an application wrote it.
+pub(crate) fn is_row(record: &Record) -> bool {
+    matches!(Sender::of(record), Sender::Vltava { .. })
+        && record.headers.iter().all(|header| header.key != EVENT_ID.as_bytes())
 }
 
 /// Replaces the last group of a random UUID.

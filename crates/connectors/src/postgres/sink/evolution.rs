@@ -108,35 +108,45 @@ fn widening(cell: &Cell<'_>, column: &Column, rules: &Rules, is_marked: bool) ->
     if to == from {
         return None;
     }
-    let is_text = |name: &str| name.trim_end_matches("[]") == "text";
+    let follows_source = is_marked && has_new_source_type(cell, column, &declared, &to);
     // Text holds anything, so one malformed record must not cost a column its type.
     let is_new_type = match cell.schema {
         Some(_) => cell.is_captured || is_marked,
-        None => spelling::is_respelled(cell, column),
+        None => follows_source || spelling::is_respelled(cell, column),
     };
     // Earlier releases stored such a key respelled, so as text it would add a second row.
     let may_be_stored = !is_marked && column.is_key && is_string(|text| is_valid(text.trim_ascii(), column), cell);
     if is_text(&to) && (!is_new_type || may_be_stored) {
         return None;
     }
-    // A captured schema is the source's type, unless it is a plain string, which also stands for decimals and addresses.
-    // Else the column could take a value in another meaning: a date as its count of days, or an instant without its zone.
-    let follows_source = is_marked
-        && cell.is_captured
-        && cell.schema.is_some()
-        && match column.scalar {
-            _ if column.shape == Shape::Array && !declared.ends_with("[]") => true,
-            Scalar::Json => is_text(&declared),
-            Scalar::Integer if is_string(|text| text.contains('.'), cell) => true,
-            // A wider number can wait until a value needs it. A view on the column would refuse the change.
-            Scalar::Integer => is_text(&to) && !is_text(&declared),
-            // The sink has created it for floats, which never arrive as strings.
-            Scalar::Real => is_text(&to),
-            Scalar::Double => true,
-            scalar => !is_text(&declared) || scalar == Scalar::Bytes,
-        };
     let must_widen = follows_source || !holds(cell, column, rules);
     must_widen.then(|| Change::Widen { column: cell.column.clone(), from, to })
+}
+
+/// Whether a captured value shows that the source's type has changed since the sink created the column. The column could
+/// then take a value in another meaning: a date as its count of days, or an instant without its zone.
+///
+/// A schema is the source's type, unless it is a plain string, which also stands for decimals and addresses.
+/// Without a schema, only a string shows a change.
+fn has_new_source_type(cell: &Cell<'_>, column: &Column, declared: &str, to: &str) -> bool {
+    cell.is_captured
+        && (cell.schema.is_some() || is_string(|text| !spelling::SPECIAL_NUMBERS.contains(&text), cell))
+        && match column.scalar {
+            _ if column.shape == Shape::Array && !declared.ends_with("[]") => true,
+            Scalar::Json => is_text(declared),
+            Scalar::Integer if is_string(|text| text.contains('.'), cell) => true,
+            // A wider number can wait until a value needs it. A view on the column would refuse the change.
+            Scalar::Integer => is_text(to) && !is_text(declared),
+            // The sink has created it for floats, which never arrive as strings.
+            Scalar::Real => is_text(to),
+            Scalar::Double => true,
+            Scalar::Bytes => cell.schema.is_some(),
+            _ => !is_text(declared),
+        }
+}
+
+fn is_text(sql_type: &str) -> bool {
+    sql_type.trim_end_matches("[]") == "text"
 }
 
 fn is_string(matches: impl Fn(&str) -> bool, cell: &Cell<'_>) -> bool {
@@ -399,6 +409,8 @@ mod tests {
             ("integer", "1.0", true, true),
             ("numeric", "12E3", false, true),
             ("boolean", "no", false, true),
+            ("boolean[]", "{true,false}", true, true),
+            ("boolean[]", "{true,no}", false, true),
             ("integer", "01067", false, false),
             ("bigint", "+1555", false, false),
             ("real", "-00.5", false, false),
@@ -470,7 +482,7 @@ mod tests {
             ("macaddr", "08:00:2b:01:02:03"),
         ] {
             assert!(check(Origin::Plain, CAPTURED, sql_type, "v", text(given)).starts_with("write"), "{given}");
-            assert!(outcome("", Origin::Marked, sql_type, &event("postgresql", given)).starts_with("write"), "{given}");
+            assert!(outcome("", Origin::Plain, sql_type, &event("postgresql", given)).starts_with("write"), "{given}");
         }
     }
 
@@ -506,6 +518,40 @@ mod tests {
         let decimal = from_vltava(record(CAPTURED, "v", text("1.10")), true);
         assert_eq!(outcome("", Origin::Plain, "real", &decimal), "write 1.10");
         assert_eq!(outcome("", Origin::Marked, "real", &decimal), "widen to text");
+    }
+
+    #[test]
+    fn a_signed_row_without_a_schema_is_captured_unless_it_is_from_an_outbox() {
+        for (sql_type, given) in [("double precision", "1.10"), ("boolean", "no"), (INSTANT, "2026-01-01")] {
+            let mut row = from_vltava(record(None, "v", text(given)), false);
+            assert_eq!(outcome("", Origin::Marked, sql_type, &row), "widen to text", "{given}");
+            assert_eq!(outcome("", Origin::Foreign, sql_type, &row), "refuse", "{given}");
+            assert_ne!(outcome("vltava.coercion.enable=true", Origin::Foreign, sql_type, &row), "refuse", "{given}");
+            row.headers.push(RecordHeader { key: "id".into(), value: Some(UUID.into()) });
+            assert!(outcome("", Origin::Foreign, sql_type, &row).starts_with("write"), "{given}");
+        }
+        let decimal = from_vltava(record(None, "v", text("1.10")), true);
+        assert_eq!(outcome("", Origin::Foreign, "double precision", &decimal), "write 1.10");
+    }
+
+    #[test]
+    fn a_marked_table_follows_strings_without_a_schema() {
+        for (sql_type, given, expected) in [
+            ("double precision", "1.10", "widen to text"),
+            ("bigint", "5.00", "widen to text"),
+            ("json", "1e3", "widen to text"),
+            ("json", "{a,b}", "widen to text"),
+            ("double precision", "NaN", "write NaN"),
+            ("bigint", "5", "write"),
+            ("numeric", "1.10", "write 1.10"),
+            ("date", "2026-01-01", "write 2026-01-01"),
+            ("bytea", "YQ==", r"write \x61"),
+        ] {
+            for record in [from_vltava(record(None, "v", text(given)), true), event("postgresql", given)] {
+                let outcome = outcome("vltava.bytea.encoding=base64", Origin::Marked, sql_type, &record);
+                assert!(outcome.starts_with(expected), "{sql_type}, {given}: {outcome}");
+            }
+        }
     }
 
     #[test]

@@ -7,16 +7,18 @@
 use std::fmt::{Display, LowerExp};
 use std::str::FromStr;
 
+use anyhow::Context as _;
 use vltava_connect_api::{Schema, Type, Value};
 
 use super::destination::{Column, Scalar, Shape};
 use super::statement::Cell;
 use crate::postgres::sender::Sender;
 use crate::postgres::values::calendar::{Moment, TimeOfDay};
-use crate::postgres::values::logical;
+use crate::postgres::values::{literal, logical};
 
 /// As PostgreSQL prints them, and as Debezium writes them.
-const SPECIAL_NUMBERS: [&str; 6] = ["NaN", "Infinity", "-Infinity", "NAN", "POSITIVE_INFINITY", "NEGATIVE_INFINITY"];
+pub(super) const SPECIAL_NUMBERS: [&str; 6] =
+    ["NaN", "Infinity", "-Infinity", "NAN", "POSITIVE_INFINITY", "NEGATIVE_INFINITY"];
 
 pub(crate) fn is_respelled(cell: &Cell<'_>, column: &Column) -> bool {
     let is_changed = |value: &Value, schema: Option<&Schema>| match value {
@@ -31,6 +33,10 @@ pub(crate) fn is_respelled(cell: &Cell<'_>, column: &Column) -> bool {
         (value, Shape::Single, _) => is_changed(value, cell.schema),
         (Value::Array(items), Shape::Array, Some(Type::Array(schema))) => {
             items.iter().any(|item| is_changed(item, Some(schema)))
+        }
+        (Value::String(text), Shape::Array, _) => {
+            let check = |item: &str| passes(item, column, cell.sender).then(String::new).context("it is respelled");
+            literal::map_array(text, &check).is_err()
         }
         (Value::Array(items), Shape::Array, _) => items.iter().any(|item| is_changed(item, None)),
         _ => false,

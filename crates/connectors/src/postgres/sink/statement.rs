@@ -12,7 +12,7 @@ use super::destination::Generated;
 use super::flavor::Flavor;
 use super::placeholder::Placeholder;
 use super::selection::Selection;
-use crate::postgres::sender::Sender;
+use crate::postgres::sender::{self, Sender};
 use crate::postgres::values::names::Case;
 
 pub(crate) const INSERT_MODE: Setting =
@@ -241,7 +241,7 @@ impl Planner {
                 (Value::String(_), Some(name)) => vec![self.cell(name, Cow::Borrowed(row), schema)?],
                 _ => self.fields((row, schema), |name| self.selection.has(&record.topic, name))?,
             };
-            let is_captured = envelope.is_some() || schema.is_some_and(change_event::is_row);
+            let is_captured = envelope.is_some() || schema.map_or_else(|| sender::is_row(record), change_event::is_row);
             // A new row has no value to keep, and a snapshot has read every value.
             let may_keep =
                 self.action != Action::Insert && self.key_mode != KeyMode::Kafka && operation != Some(Operation::Read);
