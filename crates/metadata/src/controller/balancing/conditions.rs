@@ -7,6 +7,7 @@ use vltava_types::{BrokerEpoch, BrokerId};
 
 use crate::balancer::{BrokerState, Condition, LoadReport, Settings, Vacancy};
 use crate::controller::brokers::check_broker_epoch;
+use crate::controller::draft::MAX_ABSENCE_MS;
 use crate::controller::{Controller, ControllerError, Decision, VoterChange};
 use crate::image::ClusterImage;
 use crate::record::MetadataRecord;
@@ -49,7 +50,12 @@ impl Controller {
         let live = image.live_brokers().map(|it| it.broker_id).filter(|id| !image.balancer.is_in_maintenance(*id));
         let offline = live.flat_map(|id| self.sessions.offline(id).into_iter().flatten().map(move |it| (id, *it)));
         self.balancing.offline_since_ms = since(&self.balancing.offline_since_ms, offline, now_ms);
-        self.balancing.rebuilding_since_ms.retain(|replica, _| self.balancing.offline_since_ms.contains_key(replica));
+        self.balancing.rebuilding_since_ms.retain(|&(id, partition), since_ms| {
+            // A broker does not report the replica as offline while it creates the new log.
+            let may_be_creating = image.balancer.repair_directory(partition, id).is_some()
+                && now_ms.saturating_sub(*since_ms) < MAX_ABSENCE_MS;
+            may_be_creating || self.balancing.offline_since_ms.contains_key(&(id, partition))
+        });
 
         let conditions = self.conditions(image, settings, now_ms);
         if conditions != self.balancing.conditions {

@@ -291,6 +291,34 @@ fn a_replica_on_a_full_disk_is_replaced_at_once_only_while_its_broker_runs() {
 }
 
 #[test]
+fn a_rebuild_continues_after_a_heartbeat_that_was_sent_while_its_log_was_created() {
+    let second = |world: &mut World, flags: &[&str]| {
+        world.now_ms += 1000;
+        for (id, flags) in [(1, &[][..]), (2, flags), (3, &[])] {
+            world.heartbeat(BrokerId(id), flags);
+        }
+        report(world, |_| 1 << 30, None);
+        world.tick();
+        if let Some(survey) = world.controller.survey(&world.image, world.now_ms) {
+            world.controller.on_planned(survey.plan());
+        }
+    };
+    let mut world = world("up 1 2 3; create t on=1,2; config brokers vltava.balancer.dead.broker.timeout.ms=2000");
+    world.run("config brokers vltava.balancer.interval.ms=1000");
+    (0..20).for_each(|_| second(&mut world, &["offline=t-0"]));
+    assert_eq!((counts(&world), world.image.balancer.moves.len()), (vec![1, 1, 0], 1));
+    let moves = world.image.balancer.moves.clone();
+    second(&mut world, &[]);
+    for _ in 0..20 {
+        second(&mut world, &["offline=t-0"]);
+        assert_eq!(world.image.balancer.moves, moves);
+    }
+    // The broker never reports the new log.
+    (0..60).for_each(|_| second(&mut world, &["offline=t-0"]));
+    assert_eq!(world.image.replica_count(BrokerId(3)), 1);
+}
+
+#[test]
 fn a_replica_that_may_be_the_last_copy_stays() {
     let mut world = world("up 1 2 3 4 5; create t on=1; down 1");
     replicate(&mut world, TIMEOUT_SECONDS + 10);
