@@ -100,6 +100,8 @@ const MAX_SPARE_PERCENT: u8 = 50;
 #[derive(Debug)]
 pub struct Journal {
     log_dir: PathBuf,
+    /// Set when the journal is placed: the id of the log directory.
+    owner: OnceLock<DirectoryId>,
     /// Set if the files are outside the log directory.
     volume: OnceLock<Volume>,
     /// Set when the journal is enabled: the free space that it must not use.
@@ -159,6 +161,7 @@ impl Journal {
     pub(crate) fn new(log_dir: &Path) -> Self {
         Self {
             log_dir: log_dir.to_owned(),
+            owner: OnceLock::new(),
             volume: OnceLock::new(),
             reserve_bytes: OnceLock::new(),
             allows_large_files: AtomicBool::new(false),
@@ -180,6 +183,7 @@ impl Journal {
 
     /// See [`crate::LogDir::place_journal`].
     pub(crate) fn place(&self, journal_dir: Option<&Path>, owner: DirectoryId) -> Result<(), StorageError> {
+        self.owner.get_or_init(|| owner);
         if let Some(root) = journal_dir {
             self.volume.set(Volume::open(root, &self.log_dir, owner)?).expect("it is placed once");
         }

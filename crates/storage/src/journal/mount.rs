@@ -33,22 +33,21 @@ impl LastJournalDir {
     /// `None` if the last start had no such setting. `journal_dir` is the current one. Writes nothing.
     #[must_use]
     pub fn of(log_dir: &Path, journal_dir: Option<&Path>) -> Option<Self> {
-        let record = log_dir.join(FILE_NAME);
-        let text = checked_file::read(&record)?;
-        let (path, mount_point) = text.split_once('\n')?;
+        let (path, mount_point) = read(log_dir)?;
         let lacks_journal = match JournalContents::read_with(log_dir, journal_dir) {
             Ok(contents) => !contents.lost_files.is_empty(),
             // A failed log directory has its own rules.
             Err(error) => matches!(error, StorageError::Io { path, .. } if !path.starts_with(log_dir)),
         };
-        Some(Self {
-            path: path.into(),
-            mount_point: mount_point.into(),
-            current_mount_point: fs::mount_point(Path::new(path)),
-            lacks_journal,
-            record,
-        })
+        let current_mount_point = fs::mount_point(&path);
+        Some(Self { path, mount_point, current_mount_point, lacks_journal, record: log_dir.join(FILE_NAME) })
     }
+}
+
+/// The recorded `vltava.journal.dir` and its mount point.
+pub(super) fn read(log_dir: &Path) -> Option<(PathBuf, PathBuf)> {
+    let text = checked_file::read(&log_dir.join(FILE_NAME))?;
+    text.split_once('\n').map(|(path, mount_point)| (path.into(), mount_point.into()))
 }
 
 /// Whether the operator has removed the record.

@@ -41,13 +41,22 @@ impl Journal {
         live_files::clear(log_dir)?;
         contents.files.iter().for_each(|file| volume::remove_replayed(&file.path, log_dir));
         FILE_NAMES.iter().try_for_each(|name| remove_if_present(&log_dir.join(name)))?;
+        self.remove_leftovers();
         if let Some(volume) = self.volume.get() {
             ignore_if_full(mount::record(log_dir, &volume.root))?;
-            volume.remove_leftovers(log_dir);
         } else {
             mount::forget(log_dir);
         }
         Ok(is_complete && contents.corrupt_files.is_empty())
+    }
+
+    /// A crash can leave a file that has no link yet. If the setting has changed, no later start would find it.
+    fn remove_leftovers(&self) {
+        let Some(owner) = self.owner.get() else { return };
+        let last = mount::read(&self.log_dir).map(|(path, _)| path);
+        for root in BTreeSet::from_iter(last.as_deref().into_iter().chain(self.journal_dir())) {
+            volume::remove_leftovers(root, &self.log_dir, *owner, self.volume.get());
+        }
     }
 
     /// Replays the entries of logs that are now in one of `others`, before any directory loads. `on_found` gets the

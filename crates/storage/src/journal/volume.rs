@@ -33,8 +33,6 @@ const SUFFIX: &str = "-journal";
 pub(super) struct Volume {
     /// `vltava.journal.dir`.
     pub root: PathBuf,
-    /// The directory id and the place.
-    owner: String,
     pub directory: PathBuf,
     /// In another container, a snapshot of the log directory can even have the same place.
     _lock: Lock,
@@ -48,7 +46,7 @@ impl Volume {
         fs::create_dir_all_durably(&directory).at_or_full(&directory)?;
         let _lock = Lock::take(&directory)?;
         mount::warn_if_shared(log_dir, &absolute);
-        Ok(Self { root: absolute, owner, directory, _lock })
+        Ok(Self { root: absolute, directory, _lock })
     }
 
     /// Creates the file that `link` is to name, and then the link. Both are durable on return.
@@ -66,23 +64,23 @@ impl Volume {
     pub fn close(&self) {
         let _ = remove_directory(&self.directory);
     }
+}
 
-    /// Removes the directories of this log directory's other runs. Call it after the replay.
-    pub fn remove_leftovers(&self, log_dir: &Path) {
-        for directory in run_directories(&self.root).filter(|path| *path != self.directory) {
-            if strip_unique_suffix(name_of(&directory), SUFFIX) != Some(&self.owner) {
-                if name_of(&directory).split('.').next() == self.owner.split('.').next() {
-                    tracing::warn!(
-                        path = %directory.display(),
-                        "keeping a journal that belongs to a copy or a former path of this log directory"
-                    );
-                }
-                continue;
-            }
-            match remove_leftover(&directory, log_dir) {
+/// Removes the directories of this log directory's other runs under `root`. Call it after the replay.
+pub(super) fn remove_leftovers(root: &Path, log_dir: &Path, owner: DirectoryId, current: Option<&Volume>) {
+    let Ok(place) = place_of(log_dir) else { return };
+    let (id, current) = (owner.to_string(), current.map(|volume| name_of(&volume.directory)));
+    for directory in run_directories(root).filter(|path| Some(name_of(path)) != current) {
+        match strip_unique_suffix(name_of(&directory), SUFFIX).and_then(|name| name.strip_prefix(&id)) {
+            Some(found) if found == place => match remove_leftover(&directory, log_dir) {
                 Ok(()) | Err(StorageError::Locked { .. }) => {}
                 Err(error) => tracing::warn!(path = %directory.display(), %error, "cannot remove an old journal"),
-            }
+            },
+            Some(_) => tracing::warn!(
+                path = %directory.display(),
+                "keeping a journal that belongs to a copy or a former path of this log directory"
+            ),
+            None => {}
         }
     }
 }

@@ -64,6 +64,20 @@ async fn the_journal_is_replayed_whatever_the_setting_is_after_a_crash() {
 }
 
 #[tokio::test]
+async fn a_crash_before_a_file_is_linked_leaves_nothing_whatever_the_setting_is() {
+    for setting in [Some("journals"), Some("other"), None] {
+        let root = tempfile::tempdir().expect("a temporary directory");
+        let (data, journals) = (root.path().join("data"), root.path().join("journals"));
+        drop(load(&data, Some(&journals)).await);
+        let crashed = list(&journals).remove(0);
+        fs::write(journals.join(&crashed).join("vltava-journal-1"), [0; 4096]).expect("written");
+        load(&data, setting.map(|name| root.path().join(name)).as_deref()).await;
+        assert!(!list(&journals).contains(&crashed), "{setting:?}");
+        assert!(!list(&data).iter().any(|name| name.ends_with("-stray")));
+    }
+}
+
+#[tokio::test]
 async fn a_snapshot_that_lacks_only_the_last_commit_does_not_pass_for_complete() {
     let (disks, log_dir, mut log) = Disks::running().await;
     let file = fs::read_link(disks.data.join("vltava-journal-0")).expect("a link");
