@@ -164,6 +164,9 @@ def test_records_equal_debeziums(debezium, make_worker, cluster, database, mode)
     def records(name):
         # After the alterations, only Vltava's connector reads the table again.
         topics = [(topic, list(filterfalse(is_incremental, its))) for topic, its in read(cluster, name).items()]
+        if name == "oursstrings":
+            for change in (change for _, changes in topics for change in changes):
+                change.headers[:] = [header for header in change.headers if header[0] != "__vltava.textFields"]
         return {topic: [comparable(change, name) for change in in_key_order(changes)] for topic, changes in topics}
 
     ours, theirs = map(records, workers)

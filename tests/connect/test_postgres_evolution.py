@@ -9,8 +9,14 @@ from test_postgres import expect_rows
 
 from harness.connect import TIMEOUT
 from harness.processes import wait_for
+from harness.topics import consume, create_topic, produce
 
 OTHER_UUID = "f" + UUID[1:]
+WITHOUT_SCHEMAS = {
+    f"{part}.converter{option}": value
+    for part in ("key", "value")
+    for option, value in (("", "org.apache.kafka.connect.json.JsonConverter"), (".schemas.enable", "false"))
+}
 #: As a sink creates them for the first row.
 COLUMNS = """id integer NOT NULL, gone integer NOT NULL, old_name integer NOT NULL, maybe integer NOT NULL,
     postcode integer NOT NULL, answer boolean NOT NULL, weight real NOT NULL, PRIMARY KEY (id)"""
@@ -112,20 +118,48 @@ def test_text_in_flattened_rows_without_schemas_is_not_respelled(make_worker, da
     own, other, columns = f"{name}_own", f"{name}_other", "id integer PRIMARY KEY, price double precision, paid boolean"
     database.sql(f"""CREATE TABLE {name} ({columns}); INSERT INTO {name} VALUES (1, 1.5, true);
         CREATE TABLE {other} ({columns})""")
-    without_schemas = {}
-    for part in ("key", "value"):
-        without_schemas[f"{part}.converter"] = "org.apache.kafka.connect.json.JsonConverter"
-        without_schemas[f"{part}.converter.schemas.enable"] = "false"
     worker, topic = make_worker().start(), f"{name}.public.{name}"
-    worker.create(capture(database, name, name) | without_schemas | unwrap() | {"decimal.handling.mode": "string"})
+    worker.create(capture(database, name, name) | WITHOUT_SCHEMAS | unwrap() | {"decimal.handling.mode": "string"})
     for table in (own, other):
-        worker.create(evolving(database, topic, table) | without_schemas)
+        worker.create(evolving(database, topic, table) | WITHOUT_SCHEMAS)
         expect_rows(database, f"SELECT * FROM {table}", "1|1.5|t")
     database.sql(f"""ALTER TABLE {name} ALTER price TYPE text, ALTER paid TYPE text;
         INSERT INTO {name} VALUES (2, '1.10', 'no')""")
     expect_rows(database, f"SELECT * FROM {own} ORDER BY id", "1|1.5|true\n2|1.10|no")
     assert "would not keep the string" in worker.wait_for_failure(other)["trace"]
     assert database.sql(f"SELECT * FROM {other}") == "1|1.5|t"
+
+
+@pytest.mark.parametrize("converters", [{}, pytest.param(WITHOUT_SCHEMAS, marks=pytest.mark.long)])
+def test_a_float_column_takes_a_string_decimal_but_not_the_same_text(make_worker, database, name, converters):
+    copy = f"{name}_copy"
+    database.sql(f"""CREATE TABLE {name} (id integer PRIMARY KEY, note text, price numeric);
+        CREATE TABLE {copy} (id integer PRIMARY KEY, note text, cost double precision);
+        COMMENT ON TABLE {copy} IS 'For reports'; INSERT INTO {name} VALUES (1, 'a', 1.5)""")
+    rename = {"transforms": "r", "transforms.r.type": "ReplaceField$Value", "transforms.r.renames": "price:cost"}
+    worker = make_worker().start()
+    worker.create(capture(database, name, name) | converters | unwrap() | {"decimal.handling.mode": "string"})
+    worker.create(evolving(database, f"{name}.public.{name}", copy) | converters | rename)
+    database.sql(f"INSERT INTO {name} VALUES (2, 'b', 2.50)")
+    expect_rows(database, f"SELECT cost FROM {copy} ORDER BY id", "1.5\n2.5")
+    database.sql(f"ALTER TABLE {name} ALTER price TYPE text; INSERT INTO {name} VALUES (3, 'c', '1.10')")
+    assert "would not keep the string" in worker.wait_for_failure(copy)["trace"]
+    assert database.sql(f"SELECT count(*) FROM {copy}") == "2"
+
+
+def test_json_that_an_application_derives_with_the_captured_headers_is_accepted(make_worker, cluster, database, name):
+    copy, topic = f"{name}_copy", f"{name}.public.{name}"
+    database.sql(f"""CREATE TABLE {name} (id integer PRIMARY KEY, note text, at timestamptz);
+        CREATE TABLE {copy} (LIKE {name} INCLUDING ALL, total real); INSERT INTO {name} VALUES (1, 'a', now())""")
+    for each in (topic, copy):
+        create_topic(cluster, each, replicas=1)
+    worker = make_worker().start()
+    worker.create(capture(database, name, name) | WITHOUT_SCHEMAS | unwrap())
+    row = wait_for("the captured row", lambda: consume(cluster, topic), TIMEOUT)[0]
+    derived = json.loads(row.value()) | {"at": "2026-01-01T02:00:00+02:00", "total": "1.10"}
+    produce(cluster, copy, [{"key": row.key(), "value": json.dumps(derived), "headers": row.headers()}])
+    worker.create(evolving(database, copy, copy) | WITHOUT_SCHEMAS)
+    expect_rows(database, f"SELECT at AT TIME ZONE 'UTC', total FROM {copy}", "2026-01-01 00:00:00|1.1")
 
 
 @pytest.mark.long

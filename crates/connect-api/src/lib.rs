@@ -14,6 +14,8 @@ pub mod number;
 mod offsets;
 pub mod redelivery;
 pub mod spelling;
+#[doc(hidden)]
+pub mod text_fields;
 pub mod time;
 
 pub use config::{Config, ConfigError, JAVA_WORKERS, Kind, Presence, Properties, Setting};

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::ensure;
-use vltava_connect_api::{Data, Field, Fields, Kind, Record, Schema, SchemaCache, Setting, Type, Value};
+use vltava_connect_api::{Data, Field, Fields, Kind, Record, Schema, SchemaCache, Setting, Type, Value, text_fields};
 
-use super::interface::{Arguments, Built, REPLACE_NULL, Target, Transform};
+use super::interface::{Arguments, Built, Part, REPLACE_NULL, Target, Transform};
 use super::structs::{fields, member, with_fields};
 
 /// Replaces an object by one of its fields.
@@ -156,15 +156,21 @@ impl Transform for ReplaceField {
             return Ok(());
         }
         let fields = fields(&mut data.value, None)?;
-        for (name, value) in std::mem::take(fields) {
-            if let Some(name) = self.rules.new_name(&name) {
-                ensure!(fields.insert(Arc::clone(&name), value).is_none(), "two fields are named {name:?}");
+        let mut changes = Vec::new();
+        for (old, value) in std::mem::take(fields) {
+            let new = self.rules.new_name(&old);
+            if let Some(name) = &new {
+                ensure!(fields.insert(Arc::clone(name), value).is_none(), "two fields are named {name:?}");
             }
+            changes.extend((new.as_ref() != Some(&old)).then_some((old, new)));
         }
         if let Some(schema) = data.schema.as_mut().filter(|schema| schema.is_struct()) {
             let replace = |field: &Field| Some(Field { name: self.rules.new_name(&field.name)?, ..field.clone() });
             let derive = || Ok(with_fields(schema, schema.fields().iter().filter_map(replace).collect()).into());
             *schema = Arc::clone(self.schemas.get(schema, derive)?);
+        }
+        if matches!(self.target.part, Part::Value) {
+            text_fields::rename(record, &changes);
         }
         Ok(())
     }

@@ -3,7 +3,7 @@
 //! Vltava's change capture writes Debezium's format, which has no field for that. So it signs the one value that is
 //! free: the last group of the UUID in the header [`RUN_ID`]. The header survives `ExtractNewRecordState`.
 
-use vltava_connect_api::change_event::Envelope;
+use vltava_connect_api::change_event::{Envelope, has_header};
 use vltava_connect_api::{Record, Value};
 
 pub(crate) const RUN_ID: &str = "__debezium.context.runId";
@@ -43,12 +43,11 @@ impl Sender {
         };
         if is_other { Self::OtherDatabase } else { Self::Unknown }
     }
-}
 
-/// Whether a value without a schema is a captured row. An outbox's payload keeps the signature, but an application wrote it.
-pub(crate) fn is_row(record: &Record) -> bool {
-    matches!(Sender::of(record), Sender::Vltava { .. })
-        && record.headers.iter().all(|header| header.key != EVENT_ID.as_bytes())
+    /// Whether a value without a schema may be a captured row. An outbox's payload keeps the signature, but is no row.
+    pub(crate) fn may_have_flattened(self, record: &Record) -> bool {
+        matches!(self, Self::Vltava { .. }) && !has_header(record, EVENT_ID)
+    }
 }
 
 /// Replaces the last group of a random UUID.

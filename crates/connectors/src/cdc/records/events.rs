@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use indexmap::IndexMap;
-use vltava_connect_api::{Data, Record, SourceBatch, Value};
+use vltava_connect_api::{Data, Record, SourceBatch, Value, text_fields};
 use vltava_connect_converters::Converter;
 use vltava_host::{clock, random};
 use vltava_protocol::batch::RecordHeader;
@@ -209,7 +209,7 @@ impl Events {
         operation: Operation,
         key: Data,
         [before, after]: [Value; 2],
-        header: Option<RecordHeader>,
+        other_key: Option<RecordHeader>,
         batch: &mut SourceBatch,
     ) {
         let name = &table.definition.name;
@@ -217,7 +217,9 @@ impl Events {
         let [ms, us, ns] = [1, 1000, 1_000_000].map(|factor| Value::Int(now_ms * factor));
         let value =
             table.envelope.data([before, after, self.source(Some(name)), block, text(operation.code()), ms, us, ns]);
-        let headers = header.into_iter().chain(self.context_headers.iter().cloned()).collect();
+        let encode = |tokens| header(&mut self.header_converter, text_fields::HEADER, tokens);
+        let texts = table.text_fields.clone().map(encode).transpose().expect("it has encoded the context's strings");
+        let headers = other_key.into_iter().chain(self.context_headers.iter().cloned()).chain(texts).collect();
         let record = Record::new(Arc::clone(&table.topic), value).with_key(key).with_headers(headers);
         let tombstone = (operation == Operation::Delete && self.options.has_tombstones).then(|| {
             Record::new(Arc::clone(&table.topic), Data::default())

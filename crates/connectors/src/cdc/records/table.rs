@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context as _, anyhow, bail};
 use vltava_connect_api::change_event::is_row;
-use vltava_connect_api::{Data, Field, Fields, Schema, SourceBatch, Type, Value};
+use vltava_connect_api::{Data, Field, Fields, Schema, SourceBatch, Type, Value, text_fields};
 
 use super::definition::{Column, Definition, identity_statements};
 use super::envelope::envelope_schema;
@@ -26,6 +26,8 @@ pub(crate) struct Table {
     pub(crate) topic: Arc<str>,
     pub(crate) envelope: Template,
     pub(crate) uniqueness: Uniqueness,
+    /// The value of the header [`text_fields::HEADER`], if the records need it.
+    pub(crate) text_fields: Option<Data>,
     key: Option<Projection>,
     row: Projection,
     placeholder: Vec<u8>,
@@ -112,7 +114,9 @@ impl Table {
             Projection::new(&definition, schema_name(suffix), members, is_optional, options)
         };
         let row = project("Value", members, true)?;
+        let is_ambiguous = options.omits_schemas || options.modes.has_string_decimals();
         let table = Self {
+            text_fields: row.text_fields().filter(|_| is_ambiguous && options.has_context_headers),
             uniqueness: Uniqueness::of(&definition, &key_columns(&definition, options)),
             // The converters keep nulls only in what they recognize as a row.
             replaces_nulls: options.replaces_nulls.or_else(|| (!is_row(&row.template.schema)).then_some(true)),
@@ -359,6 +363,12 @@ impl Projection {
             );
         }
         Ok(Self { template, members })
+    }
+
+    fn text_fields(&self) -> Option<Data> {
+        let fields = self.template.fields.keys().zip(&self.members).filter(|(_, member)| member.codec.is_text());
+        let tokens: String = fields.map(|(name, _)| text_fields::token(name)).collect();
+        (!tokens.is_empty()).then(|| Data::new(&Arc::new(Schema::new(Type::String)), Value::String(tokens)))
     }
 }
 

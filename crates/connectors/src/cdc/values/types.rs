@@ -174,6 +174,10 @@ impl Modes {
 }
 
 impl Codec {
+    pub(crate) fn is_text(&self) -> bool {
+        matches!(self, Self::Characters(_) | Self::Text(None)) || matches!(self, Self::Array(item) if item.is_text())
+    }
+
     pub(crate) fn schema(&self) -> Schema {
         let array = |kind| Type::Array(Arc::new(Schema::new(kind)));
         match self {

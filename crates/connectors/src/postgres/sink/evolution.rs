@@ -227,7 +227,7 @@ mod tests {
     use std::sync::Arc;
 
     use tokio_postgres::types::Type as Sql;
-    use vltava_connect_api::{Config, Data, Field, Record, Schema, Sink as _, Type};
+    use vltava_connect_api::{Config, Data, Field, Record, Schema, Sink as _, Type, text_fields};
     use vltava_connect_converters::json;
     use vltava_protocol::batch::RecordHeader;
 
@@ -285,6 +285,12 @@ mod tests {
     fn from_vltava(record: Record, has_string_decimals: bool) -> Record {
         let value = Some(format!("{:?}", sender::sign(UUID, has_string_decimals)).into());
         record.with_headers(vec![RecordHeader { key: sender::RUN_ID.into(), value }])
+    }
+
+    fn with_text_field(mut record: Record, name: &str) -> Record {
+        let value = Some(text_fields::token(name).into());
+        record.headers.push(RecordHeader { key: text_fields::HEADER.into(), value });
+        record
     }
 
     fn column(sql_type: &str) -> Column {
@@ -514,6 +520,9 @@ mod tests {
             let sent = |is_decimal| from_vltava(record(CAPTURED, "v", text(given)), is_decimal);
             assert_ne!(outcome("", Origin::Foreign, sql_type, &sent(true)), "refuse", "{sql_type}");
             assert_eq!(outcome("", Origin::Foreign, sql_type, &sent(false)), "refuse", "{sql_type}");
+            let listing = |name| with_text_field(sent(true), name);
+            assert_ne!(outcome("", Origin::Foreign, sql_type, &listing("w")), "refuse", "{sql_type}");
+            assert_eq!(outcome("", Origin::Foreign, sql_type, &listing("v")), "refuse", "{sql_type}");
         }
         let decimal = from_vltava(record(CAPTURED, "v", text("1.10")), true);
         assert_eq!(outcome("", Origin::Plain, "real", &decimal), "write 1.10");
@@ -521,9 +530,11 @@ mod tests {
     }
 
     #[test]
-    fn a_signed_row_without_a_schema_is_captured_unless_it_is_from_an_outbox() {
+    fn a_row_without_a_schema_keeps_its_listed_text_unless_it_is_from_an_outbox() {
         for (sql_type, given) in [("double precision", "1.10"), ("boolean", "no"), (INSTANT, "2026-01-01")] {
-            let mut row = from_vltava(record(None, "v", text(given)), false);
+            let listing = |name| with_text_field(from_vltava(record(None, "v", text(given)), false), name);
+            assert!(outcome("", Origin::Foreign, sql_type, &listing("w")).starts_with("write"), "a derived {given}");
+            let mut row = listing("v");
             assert_eq!(outcome("", Origin::Marked, sql_type, &row), "widen to text", "{given}");
             assert_eq!(outcome("", Origin::Foreign, sql_type, &row), "refuse", "{given}");
             assert_ne!(outcome("vltava.coercion.enable=true", Origin::Foreign, sql_type, &row), "refuse", "{given}");

@@ -20,22 +20,44 @@ use crate::postgres::values::{literal, logical};
 pub(super) const SPECIAL_NUMBERS: [&str; 6] =
     ["NaN", "Infinity", "-Infinity", "NAN", "POSITIVE_INFINITY", "NEGATIVE_INFINITY"];
 
+/// What a string in a cell stands for, unless its schema names a type.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StringKind {
+    /// An application's literal for the column's type, in any spelling.
+    Literal,
+    /// A captured string that is no decimal.
+    Text,
+    TextOrDecimal,
+}
+
+impl StringKind {
+    /// For a field that the record does not list as text. Unless its envelope or schema shows that it `is_row`, an
+    /// application may have derived it from a row, and kept the headers.
+    pub(crate) const fn unlisted(is_row: bool, sender: Sender) -> Self {
+        match sender {
+            _ if !is_row => Self::Literal,
+            Sender::Vltava { has_string_decimals: false } => Self::Text,
+            _ => Self::TextOrDecimal,
+        }
+    }
+}
+
 pub(crate) fn is_respelled(cell: &Cell<'_>, column: &Column) -> bool {
     let is_changed = |value: &Value, schema: Option<&Schema>| match value {
         Value::String(text) => {
             let has_other_type = |schema: &Schema| schema.name.is_some() || logical::sql_type(schema, value).is_some();
-            !schema.is_some_and(has_other_type) && !passes(text, column, cell.sender)
+            !schema.is_some_and(has_other_type) && !passes(text, column, cell)
         }
         _ => false,
     };
     match (&*cell.value, column.shape, cell.schema.map(|schema| &schema.kind)) {
-        _ if !cell.is_captured => false,
+        _ if cell.string_kind == StringKind::Literal => false,
         (value, Shape::Single, _) => is_changed(value, cell.schema),
         (Value::Array(items), Shape::Array, Some(Type::Array(schema))) => {
             items.iter().any(|item| is_changed(item, Some(schema)))
         }
         (Value::String(text), Shape::Array, _) => {
-            let check = |item: &str| passes(item, column, cell.sender).then(String::new).context("it is respelled");
+            let check = |item: &str| passes(item, column, cell).then(String::new).context("it is respelled");
             literal::map_array(text, &check).is_err()
         }
         (Value::Array(items), Shape::Array, _) => items.iter().any(|item| is_changed(item, None)),
@@ -43,12 +65,11 @@ pub(crate) fn is_respelled(cell: &Cell<'_>, column: &Column) -> bool {
     }
 }
 
-fn passes(text: &str, column: &Column, sender: Sender) -> bool {
+fn passes(text: &str, column: &Column, cell: &Cell<'_>) -> bool {
     use Scalar::{Double, Integer, Money, Numeric, ObjectId, Real};
-    // From any other sender, the string may be a decimal.
-    let is_text = sender == Sender::Vltava { has_string_decimals: false };
+    let is_text = cell.string_kind == StringKind::Text;
     // Other databases have other forms, such as a UUID in upper case, or an instant with its offset.
-    let has_own_forms = sender == Sender::OtherDatabase;
+    let has_own_forms = cell.sender == Sender::OtherDatabase;
     let is_lower_hex = |group: &str| group.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
     match column.scalar {
         Scalar::Boolean => matches!(text, "true" | "false"),

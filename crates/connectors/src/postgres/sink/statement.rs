@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use vltava_connect_api::change_event::{self, Envelope, Operation};
+use vltava_connect_api::text_fields::TextFields;
 use vltava_connect_api::{Config, ConfigError, Kind, Record, Schema, Setting, Value, spelling};
 use vltava_connect_converters::{header, json};
 
@@ -12,7 +13,8 @@ use super::destination::Generated;
 use super::flavor::Flavor;
 use super::placeholder::Placeholder;
 use super::selection::Selection;
-use crate::postgres::sender::{self, Sender};
+use super::spelling::StringKind;
+use crate::postgres::sender::Sender;
 use crate::postgres::values::names::Case;
 
 pub(crate) const INSERT_MODE: Setting =
@@ -89,6 +91,7 @@ pub(crate) struct Cell<'a> {
     /// Whether it belongs to a row of change capture.
     pub(crate) is_captured: bool,
     pub(crate) sender: Sender,
+    pub(crate) string_kind: StringKind,
     /// Whether the value is a placeholder, so that the column must keep the one that it has.
     pub(crate) is_unchanged: bool,
     /// Of its column, once the table is known.
@@ -241,7 +244,6 @@ impl Planner {
                 (Value::String(_), Some(name)) => vec![self.cell(name, Cow::Borrowed(row), schema)?],
                 _ => self.fields((row, schema), |name| self.selection.has(&record.topic, name))?,
             };
-            let is_captured = envelope.is_some() || schema.map_or_else(|| sender::is_row(record), change_event::is_row);
             // A new row has no value to keep, and a snapshot has read every value.
             let may_keep =
                 self.action != Action::Insert && self.key_mode != KeyMode::Kafka && operation != Some(Operation::Read);
@@ -250,9 +252,14 @@ impl Planner {
                     cells.push(Cell { is_unchanged: may_keep && self.placeholder.matches(&cell.value), ..cell });
                 }
             }
-            if is_captured {
-                let sender = Sender::of(record);
-                cells.iter_mut().for_each(|cell| (cell.is_captured, cell.sender) = (true, sender));
+            let (is_row, sender) = (envelope.is_some() || schema.is_some_and(change_event::is_row), Sender::of(record));
+            if is_row || (schema.is_none() && sender.may_have_flattened(record)) {
+                let text_fields = TextFields::of(record);
+                for cell in &mut cells {
+                    let is_listed = text_fields.contains(cell.field.unwrap_or(cell.column.trim_matches('"')));
+                    cell.string_kind = if is_listed { StringKind::Text } else { StringKind::unlisted(is_row, sender) };
+                    (cell.is_captured, cell.sender) = (true, sender);
+                }
             }
         }
         let action = if is_delete { Action::Delete } else { self.action };
@@ -369,6 +376,7 @@ impl Planner {
             is_epoch_time,
             is_captured: false,
             sender: Sender::Unknown,
+            string_kind: StringKind::Literal,
             is_unchanged: false,
             generated: None,
         })

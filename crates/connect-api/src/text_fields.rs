@@ -1,0 +1,82 @@
+//! The header in which change capture names a row's text columns, where no schema tells them from other strings.
+//!
+//! Its value is a string with a token for each field: `#` and the CRC-32C of the name, in eight hexadecimal digits.
+//! No header converter escapes a token, so tokens can be read and replaced without knowing the converter.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::Record;
+
+pub const HEADER: &str = "__vltava.textFields";
+
+const TOKEN_BYTES: usize = 9;
+
+/// The checksums in a header, each with the position of its token.
+pub struct TextFields(BTreeMap<u32, usize>);
+
+impl TextFields {
+    pub fn of(record: &Record) -> Self {
+        let header = record.headers.iter().find(|header| header.key == HEADER.as_bytes());
+        Self::parse(header.and_then(|header| header.value.as_deref()).unwrap_or_default())
+    }
+
+    pub fn contains(&self, field: &str) -> bool {
+        self.position(field).is_some()
+    }
+
+    fn parse(value: &[u8]) -> Self {
+        let checksum = |token: &[u8]| u32::from_str_radix(str::from_utf8(token.strip_prefix(b"#")?).ok()?, 16).ok();
+        Self(value.windows(TOKEN_BYTES).zip(0..).filter_map(|(token, at)| Some((checksum(token)?, at))).collect())
+    }
+
+    fn position(&self, field: &str) -> Option<usize> {
+        self.0.get(&crc32c::crc32c(field.as_bytes())).copied()
+    }
+}
+
+pub fn token(field: &str) -> String {
+    format!("#{:08x}", crc32c::crc32c(field.as_bytes()))
+}
+
+/// Makes the header follow a transform that renames or drops fields. The token of a dropped one becomes dashes.
+pub fn rename(record: &mut Record, renames: &[(Arc<str>, Option<Arc<str>>)]) {
+    let header = record.headers.iter_mut().find(|header| header.key == HEADER.as_bytes());
+    let Some(value) = header.and_then(|header| header.value.as_mut()) else { return };
+    let (listed, mut renamed) = (TextFields::parse(value), value.to_vec());
+    for (old, new) in renames {
+        if let Some(at) = listed.position(old) {
+            let new = new.as_deref().map_or_else(|| "-".repeat(TOKEN_BYTES), token);
+            renamed[at..at + TOKEN_BYTES].copy_from_slice(new.as_bytes());
+        }
+    }
+    *value = renamed.into();
+}
+
+#[cfg(test)]
+mod tests {
+    use vltava_protocol::batch::RecordHeader;
+
+    use super::*;
+    use crate::Data;
+
+    #[test]
+    fn stored_tokens_keep_their_form() {
+        assert_eq!(token("123456789"), "#e3069283");
+    }
+
+    #[test]
+    fn fields_are_found_and_renamed_in_the_bytes_of_any_converter() {
+        let tokens = ["a", "\"#č"].map(token).concat();
+        for value in [format!(r#"{{"schema":{{"type":"string"}},"payload":"{tokens}"}}"#), tokens] {
+            let headers = vec![RecordHeader { key: HEADER.into(), value: Some(value.into()) }];
+            let mut record = Record::new("t".into(), Data::default()).with_headers(headers);
+            let listed = |record: &Record| ["a", "b", "\"#č"].map(|field| TextFields::of(record).contains(field));
+            assert_eq!(listed(&record), [true, false, true]);
+            rename(&mut record, &[("a".into(), Some("b".into())), ("b".into(), Some("a".into()))]);
+            assert_eq!(listed(&record), [false, true, true]);
+            rename(&mut record, &[("a".into(), Some("b".into())), ("b".into(), None)]);
+            assert_eq!(listed(&record), [false, false, true]);
+        }
+    }
+}
