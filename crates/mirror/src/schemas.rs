@@ -295,7 +295,7 @@ fn split(subject: &str) -> (&str, &str) {
 /// The topic that a subject is named after.
 fn owner(subject: &str) -> Option<String> {
     let (_, subject) = split(subject);
-    subject.strip_suffix("-value").or(subject.strip_suffix("-key")).map(str::to_owned)
+    vltava_types::topic_of_subject(subject).map(str::to_owned)
 }
 
 fn checksum(schema: &str) -> u64 {

@@ -11,6 +11,7 @@ mod ids;
 pub mod mutation;
 mod numbers;
 pub mod share;
+mod subject;
 mod transactions;
 
 pub use address::{BootstrapError, HostPort};
@@ -22,4 +23,5 @@ pub use numbers::{
     BrokerEpoch, BrokerId, LeaderEpoch, MetadataOffset, Offset, PartitionEpoch, PartitionIndex, ProducerEpoch,
     ProducerId, Sequence, TimestampMs,
 };
+pub use subject::topic_of_subject;
 pub use transactions::{EndTxnMarker, ProducerIdAndEpoch};

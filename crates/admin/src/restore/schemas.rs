@@ -63,7 +63,7 @@ impl Saved {
                 snapshot.own = subjects.iter().filter(|subject| is_of(subject, topics)).cloned().collect();
             }
             // A subject that is named after a record may serve any topic.
-            let is_wanted = |it: &String| is_of(it, &saved.topics) || !(it.ends_with("-value") || it.ends_with("-key"));
+            let is_wanted = |it: &String| is_of(it, &saved.topics) || vltava_types::topic_of_subject(it).is_none();
             let (mut wanted, mut requested) =
                 (BTreeSet::from_iter(subjects.into_iter().filter(is_wanted)), BTreeSet::new());
             while !wanted.is_empty() {

@@ -38,7 +38,7 @@ fn decide(
     let Scope::Subject(subject) = scope else {
         return authorizer.decide(acls, requester, operation, Resource::CLUSTER).is_allowed();
     };
-    let topic = subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key")).unwrap_or(subject);
+    let topic = vltava_types::topic_of_subject(subject).unwrap_or(subject);
     let inherited = authorizer.decide(acls, requester, operation, Resource::topic(topic));
     let literal = AclFilter {
         resource_type: Some(ResourceType::Topic),

@@ -180,7 +180,7 @@ impl Call {
         // A subject has the ACLs of its topic.
         let subject = self.uri.path().split('/').skip_while(|it| !["subjects", "config", "mode"].contains(it)).nth(1);
         let subject = subject.filter(|it| !it.is_empty());
-        let topic = subject.map(|it| it.strip_suffix("-value").or_else(|| it.strip_suffix("-key")).unwrap_or(it));
+        let topic = subject.map(|it| vltava_types::topic_of_subject(it).unwrap_or(it));
         let recorded = topic.into_iter().fold(recorded, |event, topic| event.with_topic(topic, []));
         events::emit(recorded.with_detail("address", self.peer).with_detail("outcome", outcome));
         if self.registry.0.host.is_audited() {
