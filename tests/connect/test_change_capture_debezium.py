@@ -87,6 +87,8 @@ def debezium(cluster, tmp_path_factory):
 def comparable(change, prefix):
     """Without the prefix, the times of processing, and what depends on when the snapshot was taken."""
     headers = {name: None if name.endswith("runId") else value.decode() for name, value in change.headers}
+    # The manual lists this header among the differences from Debezium.
+    headers.pop("__vltava.textFields", None)
     text = json.dumps({"key": change.key, "value": change.value, "headers": headers, "header order": list(headers)})
     record = json.loads(text.replace(prefix, "prefix"))
     payload = (record["value"] or {}).get("payload", {})
@@ -164,9 +166,6 @@ def test_records_equal_debeziums(debezium, make_worker, cluster, database, mode)
     def records(name):
         # After the alterations, only Vltava's connector reads the table again.
         topics = [(topic, list(filterfalse(is_incremental, its))) for topic, its in read(cluster, name).items()]
-        if name == "oursstrings":
-            for change in (change for _, changes in topics for change in changes):
-                change.headers[:] = [header for header in change.headers if header[0] != "__vltava.textFields"]
         return {topic: [comparable(change, name) for change in in_key_order(changes)] for topic, changes in topics}
 
     ours, theirs = map(records, workers)

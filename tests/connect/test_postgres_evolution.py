@@ -1,4 +1,4 @@
-"""The sink's own tables follow the records' schemas. Other tables keep their columns, and refuse what would change."""
+"""The sink's own tables follow the records' schemas. Other tables keep their columns, and report what would change."""
 
 import json
 
@@ -54,6 +54,12 @@ def evolving(database, topic, table):
     return debezium_sink(database, topic, table) | {"schema.evolution": "basic"}
 
 
+def expect_respelling(worker, connector, column):
+    gap = wait_for("the gap", lambda: worker.task(connector).get("last_gap"), TIMEOUT)["message"]
+    assert f'column "{column}"' in gap and "does not keep the source's text" in gap
+    assert worker.task(connector)["state"] == "RUNNING"
+
+
 def test_only_the_sinks_own_tables_are_relaxed_and_widened(make_worker, cluster, database, name):
     database.sql(f"""CREATE TABLE own_unmarked ({COLUMNS});
         CREATE TABLE other_commented ({COLUMNS}); COMMENT ON TABLE other_commented IS 'Ours';
@@ -90,8 +96,7 @@ def test_a_key_that_earlier_releases_respelled_adds_no_second_row(make_worker, c
     database.sql(f"CREATE TABLE {name} (id uuid PRIMARY KEY); INSERT INTO {name} VALUES ('{UUID}')")
     send(cluster, name, {"id": ("string", UUID.upper())})
     worker = make_worker().start(evolving(database, name, name))
-    assert "would not keep the string" in worker.wait_for_failure(name)["trace"]
-    worker.create(evolving(database, name, name) | {"name": f"{name}_coerced", "vltava.coercion.enable": "true"})
+    expect_respelling(worker, name, "id")
     send(cluster, name, {"id": ("string", OTHER_UUID.upper())})
     expect_rows(database, f"SELECT id FROM {name} ORDER BY id", f"{UUID}\n{OTHER_UUID}")
 
@@ -109,19 +114,19 @@ def test_captured_text_is_not_respelled_and_a_reread_column_is_no_gap(make_worke
         expect_rows(database, f"SELECT * FROM {table}", f"1|1.1|{UUID}")
     database.sql(f"""ALTER TABLE {name} ALTER token TYPE text, ADD points integer DEFAULT 7;
         INSERT INTO {name} VALUES (2, 2.50, '{UUID.upper()}')""")
-    assert "would not keep the string" in worker.wait_for_failure(other)["trace"]
+    expect_respelling(worker, other, "token")
     expect_rows(database, f"SELECT * FROM {own} ORDER BY id", f"1|1.1|{UUID}|7\n2|2.5|{UUID.upper()}|7")
-    assert [worker.task(connector)["gaps"] for connector in (name, own, other)] == [0, 0, 0]
+    assert [worker.task(connector)["gaps"] for connector in (name, own, other)] == [0, 0, 1]
 
 
 def test_text_in_flattened_rows_without_schemas_is_not_respelled(make_worker, database, name):
     own, other, columns = f"{name}_own", f"{name}_other", "id integer PRIMARY KEY, price double precision, paid boolean"
     database.sql(f"""CREATE TABLE {name} ({columns}); INSERT INTO {name} VALUES (1, 1.5, true);
-        CREATE TABLE {other} ({columns})""")
+        CREATE TABLE {other} ({columns}); COMMENT ON TABLE {other} IS 'Managed by Vltava'""")
     worker, topic = make_worker().start(), f"{name}.public.{name}"
     worker.create(capture(database, name, name) | WITHOUT_SCHEMAS | unwrap() | {"decimal.handling.mode": "string"})
-    for table in (own, other):
-        worker.create(evolving(database, topic, table) | WITHOUT_SCHEMAS)
+    for table, evolution in ((own, "basic"), (other, "none")):
+        worker.create(evolving(database, topic, table) | WITHOUT_SCHEMAS | {"schema.evolution": evolution})
         expect_rows(database, f"SELECT * FROM {table}", "1|1.5|t")
     database.sql(f"""ALTER TABLE {name} ALTER price TYPE text, ALTER paid TYPE text;
         INSERT INTO {name} VALUES (2, '1.10', 'no')""")
@@ -131,7 +136,7 @@ def test_text_in_flattened_rows_without_schemas_is_not_respelled(make_worker, da
 
 
 @pytest.mark.parametrize("converters", [{}, pytest.param(WITHOUT_SCHEMAS, marks=pytest.mark.long)])
-def test_a_float_column_takes_a_string_decimal_but_not_the_same_text(make_worker, database, name, converters):
+def test_text_is_no_decimal(make_worker, database, name, converters):
     copy = f"{name}_copy"
     database.sql(f"""CREATE TABLE {name} (id integer PRIMARY KEY, note text, price numeric);
         CREATE TABLE {copy} (id integer PRIMARY KEY, note text, cost double precision);
@@ -142,9 +147,32 @@ def test_a_float_column_takes_a_string_decimal_but_not_the_same_text(make_worker
     worker.create(evolving(database, f"{name}.public.{name}", copy) | converters | rename)
     database.sql(f"INSERT INTO {name} VALUES (2, 'b', 2.50)")
     expect_rows(database, f"SELECT cost FROM {copy} ORDER BY id", "1.5\n2.5")
+    assert worker.task(copy)["gaps"] == 0
     database.sql(f"ALTER TABLE {name} ALTER price TYPE text; INSERT INTO {name} VALUES (3, 'c', '1.10')")
-    assert "would not keep the string" in worker.wait_for_failure(copy)["trace"]
-    assert database.sql(f"SELECT count(*) FROM {copy}") == "2"
+    expect_respelling(worker, copy, "cost")
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [
+        ["ExtractNewRecordState", "SetSchemaMetadata$Value schema.name=com.example.Order"],
+        ["Flatten$Value", "ReplaceField$Value include=after.price renames=after.price:price"],
+    ],
+    ids=["named", "flattened"],
+)
+def test_nulls_and_text_are_kept(make_worker, database, name, steps):
+    copy, transforms = f"{name}_copy", {"transforms": "0,1"}
+    for alias, (kind, *settings) in enumerate(map(str.split, steps)):
+        pairs = [("type", kind), *(setting.split("=") for setting in settings)]
+        transforms |= {f"transforms.{alias}.{key}": value for key, value in pairs}
+    database.sql(f"""CREATE TABLE {name} (id integer PRIMARY KEY, price double precision DEFAULT 7);
+        INSERT INTO {name} VALUES (1, NULL)""")
+    worker = make_worker().start()
+    worker.create(capture(database, name, name) | transforms)
+    worker.create(evolving(database, f"{name}.public.{name}", copy))
+    expect_rows(database, f"SELECT * FROM {copy}", "1|")
+    database.sql(f"ALTER TABLE {name} ALTER price TYPE text; INSERT INTO {name} VALUES (2, '1.10')")
+    expect_rows(database, f"SELECT * FROM {copy} ORDER BY id", "1|\n2|1.10")
 
 
 def test_json_that_an_application_derives_with_the_captured_headers_is_accepted(make_worker, cluster, database, name):
@@ -160,6 +188,7 @@ def test_json_that_an_application_derives_with_the_captured_headers_is_accepted(
     produce(cluster, copy, [{"key": row.key(), "value": json.dumps(derived), "headers": row.headers()}])
     worker.create(evolving(database, copy, copy) | WITHOUT_SCHEMAS)
     expect_rows(database, f"SELECT at AT TIME ZONE 'UTC', total FROM {copy}", "2026-01-01 00:00:00|1.1")
+    assert worker.task(copy)["gaps"] == 0
 
 
 @pytest.mark.long

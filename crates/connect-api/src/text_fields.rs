@@ -1,10 +1,14 @@
-//! The header in which change capture names a row's text columns, where no schema tells them from other strings.
+//! The header that marks the rows of Vltava's change capture, and lists their text columns.
 //!
-//! Its value is a string with a token for each field: `#` and the CRC-32C of the name, in eight hexadecimal digits.
+//! A schema cannot do that: a converter may omit it, a transform may rename it, and a decimal may be a string in it.
+//!
+//! The header is a string with a token for each field: `#` and the CRC-32C of the name, in eight hexadecimal digits.
 //! No header converter escapes a token, so tokens can be read and replaced without knowing the converter.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use vltava_protocol::batch::RecordHeader;
 
 use crate::Record;
 
@@ -17,7 +21,7 @@ pub struct TextFields(BTreeMap<u32, usize>);
 
 impl TextFields {
     pub fn of(record: &Record) -> Self {
-        let header = record.headers.iter().find(|header| header.key == HEADER.as_bytes());
+        let header = record.headers.iter().find(|header| is_list(header));
         Self::parse(header.and_then(|header| header.value.as_deref()).unwrap_or_default())
     }
 
@@ -35,13 +39,22 @@ impl TextFields {
     }
 }
 
+pub fn is_captured(headers: &[RecordHeader]) -> bool {
+    headers.iter().any(is_list)
+}
+
+/// For a transform whose result is no row.
+pub fn remove(record: &mut Record) {
+    record.headers.retain(|header| !is_list(header));
+}
+
 pub fn token(field: &str) -> String {
     format!("#{:08x}", crc32c::crc32c(field.as_bytes()))
 }
 
 /// Makes the header follow a transform that renames or drops fields. The token of a dropped one becomes dashes.
 pub fn rename(record: &mut Record, renames: &[(Arc<str>, Option<Arc<str>>)]) {
-    let header = record.headers.iter_mut().find(|header| header.key == HEADER.as_bytes());
+    let header = record.headers.iter_mut().find(|header| is_list(header));
     let Some(value) = header.and_then(|header| header.value.as_mut()) else { return };
     let (listed, mut renamed) = (TextFields::parse(value), value.to_vec());
     for (old, new) in renames {
@@ -53,10 +66,12 @@ pub fn rename(record: &mut Record, renames: &[(Arc<str>, Option<Arc<str>>)]) {
     *value = renamed.into();
 }
 
+fn is_list(header: &RecordHeader) -> bool {
+    header.key == HEADER.as_bytes()
+}
+
 #[cfg(test)]
 mod tests {
-    use vltava_protocol::batch::RecordHeader;
-
     use super::*;
     use crate::Data;
 

@@ -132,6 +132,7 @@ impl Converter {
         data: Data,
         headers: &mut Vec<RecordHeader>,
     ) -> anyhow::Result<Option<Bytes>> {
+        self.note_capture(headers);
         let Format::Registry(converter) = &mut self.format else { return self.encode(data) };
         converter.remove_schema_header(headers);
         converter.encode(topic, data).await.context(self.setting)
@@ -144,8 +145,20 @@ impl Converter {
         bytes: Option<&Bytes>,
         headers: &[RecordHeader],
     ) -> anyhow::Result<Data> {
+        self.note_capture(headers);
         let Format::Registry(converter) = &mut self.format else { return self.decode(bytes) };
         converter.decode(topic, bytes, headers).await.context(self.setting)
+    }
+
+    /// A captured value keeps its nulls even if a transform has renamed its schema.
+    fn note_capture(&mut self, headers: &[RecordHeader]) {
+        let is_captured = self.setting == VALUE && vltava_connect_api::text_fields::is_captured(headers);
+        match &mut self.format {
+            Format::Json(converter) => converter.set_captured(is_captured),
+            Format::Registry(converter) => converter.set_captured(is_captured),
+            _ => {}
+        }
+        self.fallback.iter_mut().for_each(|converter| converter.set_captured(is_captured));
     }
 
     /// For the converters that need no registry, which include all converters of headers.

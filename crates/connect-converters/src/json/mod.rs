@@ -39,7 +39,12 @@ const MAX_REPORTED_NAME_BYTES: usize = 200;
 /// Encoded records are slices of a buffer of about this size.
 const BUFFER_BYTES: usize = 64 * 1024;
 
-const PLAIN: Options = Options { numeric_decimals: true, replace_null_with_default: false, keeps_captured_nulls: true };
+const PLAIN: Options = Options {
+    numeric_decimals: true,
+    replace_null_with_default: false,
+    keeps_captured_nulls: true,
+    is_captured: false,
+};
 
 const NO_SCHEMA_PREFIX: &[u8] = br#"{"schema":null,"payload":"#;
 
@@ -73,6 +78,7 @@ impl JsonConverter {
             numeric_decimals: config.choice("decimal.format", &[("BASE64", false), ("NUMERIC", true)])?,
             replace_null_with_default: config.flag("replace.null.with.default")?,
             keeps_captured_nulls: config.is_defaulted("replace.null.with.default"),
+            is_captured: false,
         };
         let fixed_schema = config.get("schema.content").map(|text| read::schema(text, options, 0)).transpose();
         let fixed_schema = fixed_schema.map_err(|error| config.invalid("schema.content", format!("{error:#}")))?;
@@ -92,6 +98,10 @@ impl JsonConverter {
 
     pub(crate) const fn has_envelope(&self) -> bool {
         self.has_envelope
+    }
+
+    pub(crate) const fn set_captured(&mut self, is_captured: bool) {
+        self.options.is_captured = is_captured;
     }
 
     pub(crate) fn encode(&mut self, data: &Data) -> anyhow::Result<Option<Bytes>> {

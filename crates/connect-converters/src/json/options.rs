@@ -9,12 +9,14 @@ pub(super) struct Options {
     pub(super) replace_null_with_default: bool,
     /// In a captured row, a null is replaced only on request.
     pub(super) keeps_captured_nulls: bool,
+    /// Whether the current record's headers mark it as captured.
+    pub(super) is_captured: bool,
 }
 
 impl Options {
     /// The options for each field of a struct.
     pub(super) fn for_fields_of(self, parent: Option<&Schema>) -> impl Fn(&Schema) -> Self {
-        let keeps_nulls = self.keeps_captured_nulls && parent.is_some_and(is_row);
+        let keeps_nulls = self.keeps_captured_nulls && (self.is_captured || parent.is_some_and(is_row));
         move |field| {
             if keeps_nulls && field.optional { Self { replace_null_with_default: false, ..self } } else { self }
         }

@@ -76,6 +76,10 @@ impl RegistryConverter {
         })
     }
 
+    pub(crate) const fn set_captured(&mut self, is_captured: bool) {
+        self.mapping.is_captured = is_captured;
+    }
+
     pub(crate) async fn encode(&mut self, topic: &Arc<str>, data: Data) -> anyhow::Result<Option<Bytes>> {
         if matches!(data.value, Value::Null) {
             return Ok(None);

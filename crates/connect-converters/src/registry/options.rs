@@ -89,6 +89,8 @@ pub(super) struct Mapping {
     pub(super) replaces_null: bool,
     /// In a captured row, a null is replaced only on request.
     pub(super) keeps_captured_nulls: bool,
+    /// Whether the current record's headers mark it as captured.
+    pub(super) is_captured: bool,
     pub(super) scrubs_names: bool,
     pub(super) full_names: bool,
     pub(super) optional_nullables: bool,
@@ -173,6 +175,7 @@ impl Mapping {
             keeps_metadata: config.flag("connect.meta.data")?,
             replaces_null: !config.flag("ignore.default.for.nullables")?,
             keeps_captured_nulls: config.is_defaulted("ignore.default.for.nullables"),
+            is_captured: false,
             scrubs_names: config.flag("scrub.invalid.names")?,
             full_names: config.flag("enhanced.avro.schema.support")?
                 | config.flag("enhanced.protobuf.schema.support")?,

@@ -94,7 +94,8 @@ impl Writer<'_> {
             }
             return Ok(Json::Object(members));
         };
-        let keeps_nulls = self.mapping.keeps_captured_nulls && vltava_connect_api::change_event::is_row(schema);
+        let is_row = self.mapping.is_captured || vltava_connect_api::change_event::is_row(schema);
+        let keeps_nulls = self.mapping.keeps_captured_nulls && is_row;
         for vltava_connect_api::Field { name, schema } in schema.fields() {
             let encoded_name = names::simple(name, self.mapping)?;
             let json = match values.get(name).unwrap_or(&Value::Null) {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::ensure;
 use vltava_connect_api::{Data, Field, Fields, Kind, Record, Schema, SchemaCache, Setting, Type, Value, text_fields};
 
-use super::interface::{Arguments, Built, Part, REPLACE_NULL, Target, Transform};
+use super::interface::{Arguments, Built, REPLACE_NULL, Target, Transform};
 use super::structs::{fields, member, with_fields};
 
 /// Replaces an object by one of its fields.
@@ -169,7 +169,7 @@ impl Transform for ReplaceField {
             let derive = || Ok(with_fields(schema, schema.fields().iter().filter_map(replace).collect()).into());
             *schema = Arc::clone(self.schemas.get(schema, derive)?);
         }
-        if matches!(self.target.part, Part::Value) {
+        if self.target.is_captured(record) {
             text_fields::rename(record, &changes);
         }
         Ok(())

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use anyhow::{bail, ensure};
-use vltava_connect_api::{Field, Fields, Kind, Record, Schema, SchemaCache, Setting, Type, Value};
+use vltava_connect_api::change_event::Envelope;
+use vltava_connect_api::{Field, Fields, Kind, Record, Schema, SchemaCache, Setting, Type, Value, text_fields};
 
 use super::interface::{Arguments, Built, Target, Transform};
 use super::structs::{fields, with_fields};
@@ -28,12 +29,18 @@ impl Flatten {
 
 impl Transform for Flatten {
     fn apply(&mut self, record: &mut Record) -> anyhow::Result<()> {
+        let is_captured = self.target.is_captured(record);
+        if is_captured && let Some((Value::Object(row), _)) = Envelope::of(&record.value).map(Envelope::after) {
+            let renames = row.keys().map(|name| (Arc::clone(name), Some(self.delimiter.join("after", name))));
+            let renames: Vec<_> = renames.collect();
+            text_fields::rename(record, &renames);
+        }
         let data = self.target.of(record);
         if data.value == Value::Null {
             return Ok(());
         }
         let flat = fields(&mut data.value, data.schema.as_deref())?;
-        self.delimiter.values(Some(std::mem::take(flat)), data.schema.as_deref(), "", flat)?;
+        self.delimiter.values(Some(std::mem::take(flat)), data.schema.as_deref(), "", is_captured, flat)?;
         self.schemas.replace(&mut data.schema, |schema| {
             let mut flat = Vec::new();
             self.delimiter.schemas(schema, "", &mut flat)?;
@@ -53,15 +60,18 @@ impl Delimiter {
         nested: Option<Fields>,
         schema: Option<&Schema>,
         prefix: &str,
+        keeps_nulls: bool,
         flat: &mut Fields,
     ) -> anyhow::Result<()> {
         let mut add = |name: &Arc<str>, value: Value, schema: Option<&Schema>| {
             let name = self.join(prefix, name);
             match value {
                 Value::Object(nested) if schema.is_none_or(Schema::is_struct) => {
-                    self.values(Some(*nested), schema, &name, flat)
+                    self.values(Some(*nested), schema, &name, keeps_nulls, flat)
                 }
-                Value::Null if schema.is_some_and(Schema::is_struct) => self.values(None, schema, &name, flat),
+                Value::Null if schema.is_some_and(Schema::is_struct) => {
+                    self.values(None, schema, &name, keeps_nulls, flat)
+                }
                 value => {
                     ensure!(flat.insert(Arc::clone(&name), value).is_none(), "two fields are named {name:?}");
                     Ok(())
@@ -74,7 +84,8 @@ impl Delimiter {
                 of.fields().iter().try_for_each(|field| add(&field.name, Value::Null, Some(&field.schema)))
             }
             (Some(mut nested), Some(of)) => of.fields().iter().try_for_each(|Field { name, schema }| {
-                let value = nested.swap_remove(name).filter(|value| *value != Value::Null);
+                let value =
+                    nested.swap_remove(name).filter(|value| *value != Value::Null || (keeps_nulls && schema.optional));
                 add(name, value.or_else(|| schema.default.clone()).unwrap_or_default(), Some(schema))
             }),
         }

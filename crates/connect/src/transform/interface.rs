@@ -1,6 +1,6 @@
 //! What a transform implements, and what it is built from.
 
-use vltava_connect_api::{Config, ConfigError, Data, Kind, Record, Setting, Value, change_event};
+use vltava_connect_api::{Config, ConfigError, Data, Kind, Record, Setting, Value, change_event, text_fields};
 use vltava_connect_converters::{self as converter, Converter};
 
 use super::routing::Routing;
@@ -72,11 +72,16 @@ impl Target {
         }
     }
 
+    /// Whether it is a value of Vltava's change capture, whatever its schema is named.
+    pub(super) fn is_captured(self, record: &Record) -> bool {
+        matches!(self.part, Part::Value) && text_fields::is_captured(&record.headers)
+    }
+
     /// As [`Target::of`], after `replace.null.with.default` was applied to the fields of a struct.
     pub(super) fn with_defaults(self, record: &mut Record) -> &mut Data {
-        let data = self.of(record);
+        let (is_captured, data) = (self.is_captured(record), self.of(record));
         if let (true, Some(schema), Value::Object(values)) = (self.replaces_null, &data.schema, &mut data.value)
-            && (self.replaces_captured_null || !change_event::is_row(schema))
+            && (self.replaces_captured_null || !(is_captured || change_event::is_row(schema)))
         {
             for field in schema.fields() {
                 if let Some(default) = &field.schema.default

@@ -23,7 +23,6 @@ use super::records::events::Events;
 use super::records::options::Options;
 use super::settings::SETTINGS;
 
-const WRITES_SCHEMAS: &str = "value.converter.schemas.enable";
 const REPLACES_NULLS: &str = "value.converter.replace.null.with.default";
 
 const SIGNAL_FIELD: &str = "vltava_signal";
@@ -176,7 +175,6 @@ impl ChangeSource {
         options.policy.is_exactly_once = self.is_exactly_once;
         let converters = if self.config.get(converter::VALUE).is_some() { &self.config } else { &self.worker };
         options.replaces_nulls = converters.flag(REPLACES_NULLS).ok();
-        options.omits_schemas = [&self.config, converters].iter().any(|it| it.flag(WRITES_SCHEMAS).is_ok_and(|on| !on));
         let (database, options) = (Database::new(&self.config, &options)?, Arc::new(options));
         let events = Events::new(Arc::clone(&options), Converter::new(converter::HEADER, &self.config, &self.worker)?)?;
         let ((waits, wait), signals) = (watch::channel(None), self.requests.signals.clone());

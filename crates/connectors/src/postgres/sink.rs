@@ -97,6 +97,8 @@ struct Session {
     unreported_fields: Vec<String>,
     /// The unchecked types that a warning has named.
     reported_types: HashSet<String>,
+    /// The tables and columns that have had a gap for respelled text.
+    respelled_columns: HashSet<(Arc<str>, String)>,
     gaps: Vec<String>,
     moved_rows: MovedRows,
 }
@@ -244,6 +246,7 @@ impl Sink for PostgresSink {
             last_change: None,
             unreported_fields,
             reported_types: HashSet::new(),
+            respelled_columns: HashSet::new(),
             gaps,
             moved_rows: MovedRows::new(self.options.moved_rows_retention),
         });
@@ -491,7 +494,12 @@ impl Session {
         plan.omit_null_identities();
         let mut parameters = options.parameters(&plan.cells, columns).map_err(rejected)?;
         let mut converted_times = Vec::new();
-        for (Cell { column, .. }, parameter) in plan.cells.iter().zip(&parameters) {
+        for (cell @ Cell { column, .. }, parameter) in plan.cells.iter().zip(&parameters) {
+            if options.rules.check_spelling(cell, destination).map_err(rejected)?
+                && self.respelled_columns.insert((Arc::clone(&table), column.clone()))
+            {
+                self.gaps.push(losses::respelled(&table, column, record));
+            }
             let times = options.rules.converted_times(parameter, &columns[column]).map_err(rejected)?;
             converted_times.extend(times.into_iter().map(|time| (column.clone(), time)));
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
-use vltava_connect_api::{Config, ConfigError, Data, Field, Kind, Record, Schema, Setting, Type, Value};
+use vltava_connect_api::{Config, ConfigError, Data, Field, Kind, Record, Schema, Setting, Type, Value, text_fields};
 use vltava_connect_converters::Converter;
 use vltava_protocol::batch::RecordHeader;
 use vltava_types::TimestampMs;
@@ -215,6 +215,7 @@ impl Transform for EventRouter {
         record.topic = self.topics.apply(&route.into())?;
         record.partition = record.partition.filter(|_| !self.is_source);
         record.key = column(&row, &self.key_field, KEY)?;
+        text_fields::remove(record);
         self.add_header(record, "id", column(&row, &self.id_field, ID)?)?;
         let mut members = self.place_additions(record, &row)?;
 

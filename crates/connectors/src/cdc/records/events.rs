@@ -59,7 +59,7 @@ impl Events {
             ("__debezium.context.connectorLogicalName", options.naming.prefix.clone()),
             ("__debezium.context.taskId", "0".to_owned()),
             (sender::CONNECTOR_NAME, CONNECTOR.to_owned()),
-            (sender::RUN_ID, sender::sign(&uuid(random::bytes(), 4), options.modes.has_string_decimals())),
+            ("__debezium.context.runId", uuid(random::bytes(), 4)),
         ];
         let context = context
             .into_iter()

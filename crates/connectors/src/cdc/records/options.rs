@@ -45,8 +45,6 @@ pub(crate) struct Options {
     pub(crate) signal_tables: Vec<String>,
     /// The converter's `replace.null.with.default`, if it is given.
     pub(crate) replaces_nulls: Option<bool>,
-    /// Whether the values' converter writes JSON without schemas.
-    pub(crate) omits_schemas: bool,
     /// The fields for the payload and the topic, of each outbox router among the transforms.
     outbox_fields: Vec<[String; 2]>,
     pub(crate) heartbeat_interval: Option<Duration>,
@@ -145,7 +143,6 @@ impl Options {
             selection: selection(config),
             signal_tables: signal_tables(config),
             replaces_nulls: None,
-            omits_schemas: false,
             outbox_fields: outbox_fields(config),
             heartbeat_interval,
             heartbeat_query,

@@ -26,7 +26,7 @@ pub(crate) struct Table {
     pub(crate) topic: Arc<str>,
     pub(crate) envelope: Template,
     pub(crate) uniqueness: Uniqueness,
-    /// The value of the header [`text_fields::HEADER`], if the records need it.
+    /// The value of the header [`text_fields::HEADER`], if the records have headers.
     pub(crate) text_fields: Option<Data>,
     key: Option<Projection>,
     row: Projection,
@@ -114,12 +114,12 @@ impl Table {
             Projection::new(&definition, schema_name(suffix), members, is_optional, options)
         };
         let row = project("Value", members, true)?;
-        let is_ambiguous = options.omits_schemas || options.modes.has_string_decimals();
+        // The converters keep nulls only in what they recognize as a row.
+        let is_recognized = options.has_context_headers || is_row(&row.template.schema);
         let table = Self {
-            text_fields: row.text_fields().filter(|_| is_ambiguous && options.has_context_headers),
+            text_fields: options.has_context_headers.then(|| row.text_fields()),
             uniqueness: Uniqueness::of(&definition, &key_columns(&definition, options)),
-            // The converters keep nulls only in what they recognize as a row.
-            replaces_nulls: options.replaces_nulls.or_else(|| (!is_row(&row.template.schema)).then_some(true)),
+            replaces_nulls: options.replaces_nulls.or((!is_recognized).then_some(true)),
             key: (!key.is_empty()).then(|| project("Key", key, false)).transpose()?,
             envelope: Template::new(envelope_schema(&schema_name("Envelope"), &row.template.schema)),
             row,
@@ -365,10 +365,10 @@ impl Projection {
         Ok(Self { template, members })
     }
 
-    fn text_fields(&self) -> Option<Data> {
+    fn text_fields(&self) -> Data {
         let fields = self.template.fields.keys().zip(&self.members).filter(|(_, member)| member.codec.is_text());
-        let tokens: String = fields.map(|(name, _)| text_fields::token(name)).collect();
-        (!tokens.is_empty()).then(|| Data::new(&Arc::new(Schema::new(Type::String)), Value::String(tokens)))
+        let tokens = fields.map(|(name, _)| text_fields::token(name)).collect();
+        Data::new(&Arc::new(Schema::new(Type::String)), Value::String(tokens))
     }
 }
 

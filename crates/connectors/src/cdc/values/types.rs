@@ -108,10 +108,6 @@ impl Modes {
         })
     }
 
-    pub(crate) fn has_string_decimals(self) -> bool {
-        self.decimal == DecimalMode::String
-    }
-
     /// `None` if the column is left out.
     pub(crate) fn codec(&self, types: &Types, oid: u32, modifier: i32) -> Option<Codec> {
         // The type was dropped after the change was made. It was most likely an enum.
@@ -175,7 +171,8 @@ impl Modes {
 
 impl Codec {
     pub(crate) fn is_text(&self) -> bool {
-        matches!(self, Self::Characters(_) | Self::Text(None)) || matches!(self, Self::Array(item) if item.is_text())
+        matches!(self, Self::Characters(_) | Self::Text(None) | Self::Enum(_))
+            || matches!(self, Self::Array(item) if item.is_text())
     }
 
     pub(crate) fn schema(&self) -> Schema {

@@ -47,9 +47,8 @@ impl Plan<'_> {
         // A required column that replaces another may be renamed. Any other has usually been filled by updates.
         let may_be_renamed = changes.iter().any(|change| matches!(change, Change::Relax { .. }));
         let has_values = |schema: &Schema| schema.default.is_some() || (may_be_renamed && !schema.optional);
-        let is_filled = |cell: &&Cell<'_>| {
-            cell.is_captured && !matches!(cell.sender, Sender::Vltava { .. }) && cell.schema.is_some_and(has_values)
-        };
+        let is_filled =
+            |cell: &&Cell<'_>| cell.is_captured && cell.sender != Sender::Vltava && cell.schema.is_some_and(has_values);
         let names = self.cells.iter().filter(is_filled).map(|cell| cell.column.as_str());
         let names: Vec<_> = names.filter(|name| is_missing(name)).collect();
         (!names.is_empty()).then(|| {

@@ -13,7 +13,7 @@ use vltava_connect_api::number::Number;
 
 use super::destination::{Column, Destination, Origin, Scalar, Shape};
 use super::parameters::Rules;
-use super::spelling;
+use super::spelling::{self, StringKind};
 use super::statement::{Action, Cell, Plan};
 use crate::postgres::values::logical;
 
@@ -111,7 +111,7 @@ fn widening(cell: &Cell<'_>, column: &Column, rules: &Rules, is_marked: bool) ->
     let follows_source = is_marked && has_new_source_type(cell, column, &declared, &to);
     // Text holds anything, so one malformed record must not cost a column its type.
     let is_new_type = match cell.schema {
-        Some(_) => cell.is_captured || is_marked,
+        Some(_) => cell.is_captured || is_marked || cell.string_kind == StringKind::Text,
         None => follows_source || spelling::is_respelled(cell, column),
     };
     // Earlier releases stored such a key respelled, so as text it would add a second row.
@@ -119,17 +119,18 @@ fn widening(cell: &Cell<'_>, column: &Column, rules: &Rules, is_marked: bool) ->
     if is_text(&to) && (!is_new_type || may_be_stored) {
         return None;
     }
-    let must_widen = follows_source || !holds(cell, column, rules);
+    let must_widen = follows_source || rules.respells(cell, column) || !holds(cell, column, rules);
     must_widen.then(|| Change::Widen { column: cell.column.clone(), from, to })
 }
 
 /// Whether a captured value shows that the source's type has changed since the sink created the column. The column could
 /// then take a value in another meaning: a date as its count of days, or an instant without its zone.
 ///
-/// A schema is the source's type, unless it is a plain string, which also stands for decimals and addresses.
-/// Without a schema, only a string shows a change.
+/// A schema is the source's type, unless it is a plain string, which also stands for decimals and addresses if
+/// the record does not list it as text. Without a schema, only a string shows a change.
 fn has_new_source_type(cell: &Cell<'_>, column: &Column, declared: &str, to: &str) -> bool {
-    cell.is_captured
+    let is_listed = cell.string_kind == StringKind::Text;
+    (cell.is_captured || is_listed)
         && (cell.schema.is_some() || is_string(|text| !spelling::SPECIAL_NUMBERS.contains(&text), cell))
         && match column.scalar {
             _ if column.shape == Shape::Array && !declared.ends_with("[]") => true,
@@ -141,7 +142,7 @@ fn has_new_source_type(cell: &Cell<'_>, column: &Column, declared: &str, to: &st
             Scalar::Real => is_text(to),
             Scalar::Double => true,
             Scalar::Bytes => cell.schema.is_some(),
-            _ => !is_text(declared),
+            _ => is_listed || !is_text(declared),
         }
 }
 
@@ -232,9 +233,9 @@ mod tests {
     use vltava_protocol::batch::RecordHeader;
 
     use super::*;
+    use crate::postgres::PostgresSink;
     use crate::postgres::sink::flavor::CONFLUENT;
     use crate::postgres::sink::statement::Planner;
-    use crate::postgres::{PostgresSink, sender};
 
     const CAPTURED: Option<&str> = Some("shop.public.t.Value");
     const DECLARED: Option<&str> = Some("com.example.T");
@@ -263,11 +264,20 @@ mod tests {
         let gap = plan.unfilled_columns(&changes, |name| !table.columns.contains_key(name)).map(|_| "gap".to_owned());
         let changes: Vec<_> = changes.into_iter().map(describe).chain(gap).collect();
         make_readable(&mut plan, &table, true).unwrap();
-        match rules.parameter(&plan.cells[0], &table.columns["\"v\""]) {
+        let cell = &plan.cells[0];
+        match rules.parameter(cell, &table.columns["\"v\""]) {
             _ if !changes.is_empty() => changes.join(", "),
-            Ok(parameter) => format!("write {}", parameter.text().unwrap_or("null")),
+            Ok(parameter) => match rules.check_spelling(cell, &table) {
+                Ok(false) => format!("write {}", parameter.text().unwrap_or("null")),
+                Ok(true) => "gap".to_owned(),
+                Err(_) => "refuse".to_owned(),
+            },
             Err(_) => "refuse".to_owned(),
         }
+    }
+
+    fn is_written(outcome: &str) -> bool {
+        outcome.starts_with("write")
     }
 
     fn record(row: Option<&str>, name: &str, (schema, value): (Schema, Value)) -> Record {
@@ -280,11 +290,6 @@ mod tests {
     fn event(connector: &str, text: &str) -> Record {
         let event = format!(r#"{{"op": "c", "after": {{"v": "{text}"}}, "source": {{"connector": "{connector}"}}}}"#);
         Record::new("t".into(), Data { schema: None, value: json::from_text(&event, None).unwrap() })
-    }
-
-    fn from_vltava(record: Record, has_string_decimals: bool) -> Record {
-        let value = Some(format!("{:?}", sender::sign(UUID, has_string_decimals)).into());
-        record.with_headers(vec![RecordHeader { key: sender::RUN_ID.into(), value }])
     }
 
     fn with_text_field(mut record: Record, name: &str) -> Record {
@@ -405,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn a_foreign_column_refuses_text_that_it_would_change() {
+    fn a_foreign_column_changes_no_text_silently() {
         for (sql_type, given, is_captured_kept, is_other_kept) in [
             ("integer", "-10115", true, true),
             ("numeric", "0.50", true, true),
@@ -423,7 +428,7 @@ mod tests {
             ("integer[]", "{1,02}", false, false),
             ("interval", "90", false, false),
         ] {
-            let is_kept = |row| check(Origin::Foreign, row, sql_type, "v", text(given)) != "refuse";
+            let is_kept = |row| is_written(&check(Origin::Foreign, row, sql_type, "v", text(given)));
             assert_eq!(
                 [CAPTURED, DECLARED, None].map(is_kept),
                 [is_captured_kept, is_other_kept, is_other_kept],
@@ -433,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn text_that_a_column_would_respell_widens_an_own_table_and_is_refused_by_another() {
+    fn text_that_a_column_would_respell_widens_an_own_table_and_is_a_gap_in_another() {
         for (sql_type, given) in [
             ("bigint", "-0"),
             ("boolean", "t"),
@@ -454,13 +459,13 @@ mod tests {
         ] {
             for record in [record(CAPTURED, "v", text(given)), event("postgresql", given)] {
                 assert_eq!(outcome("", Origin::Marked, sql_type, &record), "widen to text", "{given}");
-                assert_eq!(outcome("", Origin::Foreign, sql_type, &record), "refuse", "{given}");
-                assert_ne!(outcome("vltava.coercion.enable=true", Origin::Foreign, sql_type, &record), "refuse");
+                assert_eq!(outcome("", Origin::Foreign, sql_type, &record), "gap", "{given}");
+                assert!(is_written(&outcome("vltava.coercion.enable=true", Origin::Foreign, sql_type, &record)));
             }
             assert_eq!(check(Origin::Plain, CAPTURED, sql_type, "v", text(given)), "widen to text", "{given}");
-            assert_eq!(check(Origin::Foreign, CAPTURED, &format!("{sql_type}[]"), "v", array(text(given))), "refuse");
+            assert_eq!(check(Origin::Foreign, CAPTURED, &format!("{sql_type}[]"), "v", array(text(given))), "gap");
             for row in [DECLARED, None] {
-                assert_ne!(check(Origin::Foreign, row, sql_type, "v", text(given)), "refuse", "{given}");
+                assert!(is_written(&check(Origin::Foreign, row, sql_type, "v", text(given))), "{given}");
             }
         }
     }
@@ -505,44 +510,42 @@ mod tests {
             ("double precision", propagated, "1.10"),
         ] {
             let field = (schema, Value::String(given.into()));
-            assert_ne!(check(Origin::Foreign, CAPTURED, sql_type, "v", field), "refuse", "{given}");
+            assert!(is_written(&check(Origin::Foreign, CAPTURED, sql_type, "v", field)), "{given}");
         }
-        assert_ne!(outcome("", Origin::Foreign, "uuid", &event("sqlserver", &upper_case)), "refuse");
-        assert_ne!(outcome("", Origin::Foreign, INSTANT, &event("sqlserver", offset)), "refuse");
+        assert!(is_written(&outcome("", Origin::Foreign, "uuid", &event("sqlserver", &upper_case))));
+        assert!(is_written(&outcome("", Origin::Foreign, INSTANT, &event("sqlserver", offset))));
     }
 
     #[test]
-    fn vltavas_capture_tells_whether_a_string_may_be_a_decimal() {
-        for (sql_type, given) in
-            [("double precision", "1.10"), ("real", "1234567"), ("integer", "5.00"), ("numeric(9,2)", "1.1")]
-        {
-            assert!(check(Origin::Plain, CAPTURED, sql_type, "v", text(given)).starts_with("write"), "from Debezium");
-            let sent = |is_decimal| from_vltava(record(CAPTURED, "v", text(given)), is_decimal);
-            assert_ne!(outcome("", Origin::Foreign, sql_type, &sent(true)), "refuse", "{sql_type}");
-            assert_eq!(outcome("", Origin::Foreign, sql_type, &sent(false)), "refuse", "{sql_type}");
-            let listing = |name| with_text_field(sent(true), name);
-            assert_ne!(outcome("", Origin::Foreign, sql_type, &listing("w")), "refuse", "{sql_type}");
-            assert_eq!(outcome("", Origin::Foreign, sql_type, &listing("v")), "refuse", "{sql_type}");
+    fn only_the_fields_that_vltavas_capture_lists_are_text_whatever_the_schema_is() {
+        let decimals = [("double precision", "1.10"), ("real", "1234567"), ("integer", "5.00")];
+        for (sql_type, given) in decimals.into_iter().chain([("boolean", "no"), (INSTANT, "2026-01-01")]) {
+            for row in [CAPTURED, DECLARED, None] {
+                let listing = |name| with_text_field(record(row, "v", text(given)), name);
+                assert!(is_written(&outcome("", Origin::Plain, sql_type, &listing("w"))), "{given}");
+                assert_eq!(outcome("", Origin::Marked, sql_type, &listing("v")), "widen to text", "{given}");
+                assert_eq!(outcome("", Origin::Foreign, sql_type, &listing("v")), "gap", "{given}");
+                assert!(is_written(&outcome("vltava.coercion.enable=true", Origin::Foreign, sql_type, &listing("v"))));
+            }
         }
-        let decimal = from_vltava(record(CAPTURED, "v", text("1.10")), true);
-        assert_eq!(outcome("", Origin::Plain, "real", &decimal), "write 1.10");
-        assert_eq!(outcome("", Origin::Marked, "real", &decimal), "widen to text");
+        for (sql_type, given) in decimals {
+            assert!(is_written(&check(Origin::Plain, CAPTURED, sql_type, "v", text(given))), "from Debezium");
+        }
     }
 
     #[test]
-    fn a_row_without_a_schema_keeps_its_listed_text_unless_it_is_from_an_outbox() {
-        for (sql_type, given) in [("double precision", "1.10"), ("boolean", "no"), (INSTANT, "2026-01-01")] {
-            let listing = |name| with_text_field(from_vltava(record(None, "v", text(given)), false), name);
-            assert!(outcome("", Origin::Foreign, sql_type, &listing("w")).starts_with("write"), "a derived {given}");
-            let mut row = listing("v");
-            assert_eq!(outcome("", Origin::Marked, sql_type, &row), "widen to text", "{given}");
-            assert_eq!(outcome("", Origin::Foreign, sql_type, &row), "refuse", "{given}");
-            assert_ne!(outcome("vltava.coercion.enable=true", Origin::Foreign, sql_type, &row), "refuse", "{given}");
-            row.headers.push(RecordHeader { key: "id".into(), value: Some(UUID.into()) });
-            assert!(outcome("", Origin::Foreign, sql_type, &row).starts_with("write"), "{given}");
+    fn a_marked_table_keeps_listed_text_in_a_connectors_form() {
+        let label = (Schema::logical(Type::String, "io.debezium.data.Enum"), Value::String("no".into()));
+        for (sql_type, field, expected) in [
+            (INSTANT, text("2026-03-01T10:00:00"), "widen to text"),
+            ("numeric", text("NAN"), "widen to text"),
+            ("boolean", label, "widen to text"),
+            // The sink does not alter a type that it never creates.
+            ("numeric(9,2)", text("1.1"), "refuse"),
+        ] {
+            let record = with_text_field(record(CAPTURED, "v", field), "v");
+            assert_eq!(outcome("", Origin::Marked, sql_type, &record), expected, "{sql_type}");
         }
-        let decimal = from_vltava(record(None, "v", text("1.10")), true);
-        assert_eq!(outcome("", Origin::Foreign, "double precision", &decimal), "write 1.10");
     }
 
     #[test]
@@ -558,7 +561,7 @@ mod tests {
             ("date", "2026-01-01", "write 2026-01-01"),
             ("bytea", "YQ==", r"write \x61"),
         ] {
-            for record in [from_vltava(record(None, "v", text(given)), true), event("postgresql", given)] {
+            for record in [with_text_field(record(None, "v", text(given)), "w"), event("postgresql", given)] {
                 let outcome = outcome("vltava.bytea.encoding=base64", Origin::Marked, sql_type, &record);
                 assert!(outcome.starts_with(expected), "{sql_type}, {given}: {outcome}");
             }
@@ -569,7 +572,7 @@ mod tests {
     fn a_new_column_with_a_default_is_a_gap_unless_the_source_repairs_it() {
         let record = record(CAPTURED, "w", (Schema::new(Type::Int64).with_default(Some(Value::Int(7))), Value::Int(1)));
         assert_eq!(outcome("", Origin::Foreign, "bigint", &record), r#"add "w" bigint, gap"#);
-        assert_eq!(outcome("", Origin::Foreign, "bigint", &from_vltava(record, false)), r#"add "w" bigint"#);
+        assert_eq!(outcome("", Origin::Foreign, "bigint", &with_text_field(record, "v")), r#"add "w" bigint"#);
     }
 
     #[test]

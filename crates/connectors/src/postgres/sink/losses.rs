@@ -85,6 +85,15 @@ impl Loss {
     }
 }
 
+pub(crate) fn respelled(table: &str, column: &str, first: &Record) -> String {
+    format!(
+        "column {column} of table {table} does not keep the source's text as it is written, first at {}; make it a \
+         text column and take a snapshot, or set {}=true if it is meant to convert the text",
+        position(first),
+        super::parameters::COERCION.name
+    )
+}
+
 fn position(record: &Record) -> String {
     let (partition, offset) = (record.partition.unwrap_or(-1), record.offset.map_or(-1, |offset| offset.0));
     format!("topic {}, partition {partition}, offset {offset}", record.topic)

@@ -16,7 +16,7 @@ use vltava_connect_api::time::{Meaning, NANOS_PER_DAY, NANOS_PER_MILLI, NANOS_PE
 use vltava_connect_api::{Config, ConfigError, Kind, Schema, Setting, Type, Value};
 use vltava_connect_converters::json;
 
-use super::destination::{Column, Scalar, Shape};
+use super::destination::{Column, Destination, Origin, Scalar, Shape};
 use super::spelling;
 use super::statement::Cell;
 use crate::postgres::connection::driver::TimeZone;
@@ -103,13 +103,26 @@ impl Rules {
                 self.value(converted.as_ref().unwrap_or(&cell.value), cell.schema, shape, scalar)
             }
         }?;
-        self.require(count.is_some() || !spelling::is_respelled(cell, column), REINTERPRETED)?;
         match &parameter.text {
             Some(text) if !column.members.is_empty() && !self.coerces => {
                 Ok(map_members(text, column, &|text, member| self.literal(text, member.shape, member.scalar))?.into())
             }
             _ => Ok(parameter),
         }
+    }
+
+    /// Whether the column would respell captured text, although no setting asks for that.
+    pub(crate) fn respells(&self, cell: &Cell<'_>, column: &Column) -> bool {
+        !self.coerces && !cell.is_epoch_time && !cell.is_unchanged && spelling::is_respelled(cell, column)
+    }
+
+    /// Whether respelled text causes a gap. A user may have chosen the column's type to convert it, so only the sink's
+    /// marked tables refuse it.
+    pub(crate) fn check_spelling(&self, cell: &Cell<'_>, table: &Destination) -> anyhow::Result<bool> {
+        let respells = self.respells(cell, &table.columns[&cell.column]);
+        self.require(!respells || table.origin != Origin::Marked, REINTERPRETED)
+            .with_context(|| format!("column {}", cell.column))?;
+        Ok(respells)
     }
 
     /// The times in a parameter that the server converts between an instant and a local time of `db.timezone`.

@@ -20,33 +20,22 @@ use crate::postgres::values::{literal, logical};
 pub(super) const SPECIAL_NUMBERS: [&str; 6] =
     ["NaN", "Infinity", "-Infinity", "NAN", "POSITIVE_INFINITY", "NEGATIVE_INFINITY"];
 
-/// What a string in a cell stands for, unless its schema names a type.
+/// What a string in a cell stands for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StringKind {
-    /// An application's literal for the column's type, in any spelling.
+    /// A value of the column's type, in any spelling.
     Literal,
-    /// A captured string that is no decimal.
+    /// The content of a source's text column.
     Text,
-    TextOrDecimal,
-}
-
-impl StringKind {
-    /// For a field that the record does not list as text. Unless its envelope or schema shows that it `is_row`, an
-    /// application may have derived it from a row, and kept the headers.
-    pub(crate) const fn unlisted(is_row: bool, sender: Sender) -> Self {
-        match sender {
-            _ if !is_row => Self::Literal,
-            Sender::Vltava { has_string_decimals: false } => Self::Text,
-            _ => Self::TextOrDecimal,
-        }
-    }
+    /// It is captured, but the record does not list its text fields. It may be a decimal, for example.
+    TextOrOther,
 }
 
 pub(crate) fn is_respelled(cell: &Cell<'_>, column: &Column) -> bool {
     let is_changed = |value: &Value, schema: Option<&Schema>| match value {
         Value::String(text) => {
             let has_other_type = |schema: &Schema| schema.name.is_some() || logical::sql_type(schema, value).is_some();
-            !schema.is_some_and(has_other_type) && !passes(text, column, cell)
+            (cell.string_kind == StringKind::Text || !schema.is_some_and(has_other_type)) && !passes(text, column, cell)
         }
         _ => false,
     };

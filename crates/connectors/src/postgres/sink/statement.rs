@@ -253,13 +253,16 @@ impl Planner {
                 }
             }
             let (is_row, sender) = (envelope.is_some() || schema.is_some_and(change_event::is_row), Sender::of(record));
-            if is_row || (schema.is_none() && sender.may_have_flattened(record)) {
-                let text_fields = TextFields::of(record);
-                for cell in &mut cells {
-                    let is_listed = text_fields.contains(cell.field.unwrap_or(cell.column.trim_matches('"')));
-                    cell.string_kind = if is_listed { StringKind::Text } else { StringKind::unlisted(is_row, sender) };
-                    (cell.is_captured, cell.sender) = (true, sender);
-                }
+            let is_captured = is_row || (schema.is_none() && sender == Sender::Vltava);
+            let text_fields = TextFields::of(record);
+            for cell in &mut cells {
+                let name = cell.field.unwrap_or(cell.column.trim_matches('"'));
+                cell.string_kind = match sender {
+                    Sender::Vltava if text_fields.contains(name) => StringKind::Text,
+                    Sender::OtherDatabase | Sender::Unknown if is_row => StringKind::TextOrOther,
+                    _ => StringKind::Literal,
+                };
+                (cell.is_captured, cell.sender) = (is_captured, sender);
             }
         }
         let action = if is_delete { Action::Delete } else { self.action };
