@@ -448,9 +448,10 @@ def test_restore_stops_at_damage_and_survives_the_loss_of_its_leader(start, file
         old.wait_in_sync(topic.name)
     wait_point(files)
     lose(old)
-    key = max(key for key in files.objects() if "/backup/logs/" in key and key.endswith(".log"))
-    content = files.get(key)
-    files.put(key, content[:-1] + bytes([content[-1] ^ 1]))
+    # Points merge small segments, so several objects can end with the last record.
+    last = {key: files.get(key) for key in files.objects() if re.search(r"/backup/logs/.*\.0*900-.*\.log$", key)}
+    for key, content in last.items():
+        files.put(key, content[:-1] + bytes([content[-1] ^ 1]))
 
     new = start(files, 3, **REPLICATED)
     assert "corrupt" in restore(new, code=1)[0][0]["result"]
@@ -461,7 +462,8 @@ def test_restore_stops_at_damage_and_survives_the_loss_of_its_leader(start, file
     leader = new.leader(topic.name)
     leader.kill()
     new.wait_replaced(leader, topic.name)
-    files.put(key, content)
+    for key, content in last.items():
+        files.put(key, content)
     restore(new)
     leader.start()
     new.wait_in_sync(topic.name)
