@@ -16,6 +16,7 @@ from test_set_aside import export, items
 
 from harness import certificates, doctor, wire
 from harness.commands import run_vltava
+from harness.damage import snapshot
 from harness.processes import Cluster, free_ports, kill_together, running, wait_for
 from harness.recovery import offline
 from harness.secure import SecureCluster, key_store
@@ -288,7 +289,7 @@ def test_a_broker_keeps_the_tail_that_the_restored_cluster_lacks(make_cluster, d
     restored = [node for node in cluster.nodes if node is not ahead]
     cluster.wait_in_sync(TOPIC)
     for node in restored:
-        shutil.copytree(node.data, node.directory / "backup")
+        snapshot(node, node.directory / "backup")
     abandoned = write(cluster)
     if deleted and rejoins:
         ahead.stop()
@@ -350,7 +351,7 @@ def test_a_broker_keeps_the_logs_that_it_got_after_a_snapshot_of_the_others(make
     cluster.wait_in_sync(TOPIC)
     wait_for("a record without topics", lambda: (ahead.data / "vltava-hosted-topics").read_text().count("\n") == 2)
     for node in restored:
-        shutil.copytree(node.data, node.directory / "backup")
+        snapshot(node, node.directory / "backup")
     record = (ahead.data / "vltava-hosted-topics").read_bytes()
     move_to(cluster, [ahead, others[0]])
     create_topic(cluster, "later", replicas=3)
