@@ -34,7 +34,7 @@ AFTER = {
     "new_name": ("int32", 2),
     "maybe": ("int32", None),
     "postcode": ("string", "01067"),
-    "answer": ("string", "no"),
+    "answer": ("string", "maybe"),
     "weight": ("int64", 2**53 + 1),
 }
 
@@ -69,7 +69,7 @@ def test_only_the_sinks_own_tables_are_relaxed_and_widened(make_worker, cluster,
     send(cluster, name, BEFORE, AFTER)
     worker = make_worker().start(*(evolving(database, name, table) for table in own + others))
     for table in own:
-        rows = "1|1|1|1|10115|true|1234.567|\n3000000000||||01067|no|9007199254740993|2"
+        rows = "1|1|1|1|10115|true|1234.567|\n3000000000||||01067|maybe|9007199254740993|2"
         expect_rows(database, f"SELECT * FROM {table} ORDER BY id", rows)
         gap = wait_for("the gap", lambda table=table: worker.task(table).get("last_gap"), TIMEOUT)
         assert 'null in the new columns "new_name"' in gap["message"]
@@ -105,17 +105,17 @@ def test_captured_text_is_not_respelled_and_a_reread_column_is_no_gap(make_worke
     own, other, columns = f"{name}_own", f"{name}_other", "id integer PRIMARY KEY, price double precision, token uuid"
     database.sql(f"""CREATE TABLE {name} (id integer PRIMARY KEY, price numeric, token uuid);
         INSERT INTO {name} VALUES (1, 1.10, '{UUID}');
-        CREATE TABLE {own} ({columns}); CREATE TABLE {other} ({columns}); COMMENT ON TABLE {other} IS 'Ours'""")
+        CREATE TABLE {other} ({columns})""")
     worker, topic = make_worker().start(), f"{name}.public.{name}"
     worker.create(capture(database, name, name) | {"decimal.handling.mode": "string"})
     worker.create(evolving(database, topic, own) | unwrap())
     worker.create(evolving(database, topic, other))
-    for table in (own, other):
-        expect_rows(database, f"SELECT * FROM {table}", f"1|1.1|{UUID}")
+    for table, price in ((own, "1.10"), (other, "1.1")):
+        expect_rows(database, f"SELECT * FROM {table}", f"1|{price}|{UUID}")
     database.sql(f"""ALTER TABLE {name} ALTER token TYPE text, ADD points integer DEFAULT 7;
         INSERT INTO {name} VALUES (2, 2.50, '{UUID.upper()}')""")
     expect_respelling(worker, other, "token")
-    expect_rows(database, f"SELECT * FROM {own} ORDER BY id", f"1|1.1|{UUID}|7\n2|2.5|{UUID.upper()}|7")
+    expect_rows(database, f"SELECT * FROM {own} ORDER BY id", f"1|1.10|{UUID}|7\n2|2.50|{UUID.upper()}|7")
     assert [worker.task(connector)["gaps"] for connector in (name, own, other)] == [0, 0, 1]
 
 

@@ -496,6 +496,7 @@ impl Session {
         let mut converted_times = Vec::new();
         for (cell @ Cell { column, .. }, parameter) in plan.cells.iter().zip(&parameters) {
             if options.rules.check_spelling(cell, destination).map_err(rejected)?
+                && evolution::holds(cell, &columns[column], &options.rules)
                 && self.respelled_columns.insert((Arc::clone(&table), column.clone()))
             {
                 self.gaps.push(losses::respelled(&table, column, record));

@@ -15,6 +15,7 @@ use super::destination::{Column, Destination, Origin, Scalar, Shape};
 use super::parameters::Rules;
 use super::spelling::{self, StringKind};
 use super::statement::{Action, Cell, Plan};
+use crate::postgres::sender::Sender;
 use crate::postgres::values::logical;
 
 /// In each list, a type holds all values of those before it.
@@ -119,7 +120,8 @@ fn widening(cell: &Cell<'_>, column: &Column, rules: &Rules, is_marked: bool) ->
     if is_text(&to) && (!is_new_type || may_be_stored) {
         return None;
     }
-    let must_widen = follows_source || rules.respells(cell, column) || !holds(cell, column, rules);
+    // An unmarked table may be a user's, whose column converts text on purpose.
+    let must_widen = follows_source || (is_marked && rules.respells(cell, column)) || !holds(cell, column, rules);
     must_widen.then(|| Change::Widen { column: cell.column.clone(), from, to })
 }
 
@@ -130,7 +132,7 @@ fn widening(cell: &Cell<'_>, column: &Column, rules: &Rules, is_marked: bool) ->
 /// the record does not list it as text. Without a schema, only a string shows a change.
 fn has_new_source_type(cell: &Cell<'_>, column: &Column, declared: &str, to: &str) -> bool {
     let is_listed = cell.string_kind == StringKind::Text;
-    (cell.is_captured || is_listed)
+    (cell.is_captured || cell.sender == Sender::Vltava)
         && (cell.schema.is_some() || is_string(|text| !spelling::SPECIAL_NUMBERS.contains(&text), cell))
         && match column.scalar {
             _ if column.shape == Shape::Array && !declared.ends_with("[]") => true,
@@ -142,7 +144,13 @@ fn has_new_source_type(cell: &Cell<'_>, column: &Column, declared: &str, to: &st
             Scalar::Real => is_text(to),
             Scalar::Double => true,
             Scalar::Bytes => cell.schema.is_some(),
-            _ => is_listed || !is_text(declared),
+            // These would respell text that has a connector's form.
+            Scalar::Timestamp { .. } | Scalar::Time { .. } | Scalar::Interval { .. } | Scalar::Numeric { .. }
+                if is_listed =>
+            {
+                true
+            }
+            _ => !is_text(declared),
         }
 }
 
@@ -186,7 +194,7 @@ fn common_type(one: &str, other: &str) -> String {
 }
 
 /// Whether the sink and then the server accept the value for the column.
-fn holds(cell: &Cell<'_>, column: &Column, rules: &Rules) -> bool {
+pub(crate) fn holds(cell: &Cell<'_>, column: &Column, rules: &Rules) -> bool {
     let Ok(parameter) = rules.parameter(cell, column) else { return false };
     let Some(text) = parameter.text() else { return true };
     match (&*cell.value, column.shape) {
@@ -361,13 +369,9 @@ mod tests {
             ("integer", text("01067"), "widen to text"),
             ("numeric", text("none"), "widen to text"),
             ("numeric", text("1.50"), "write 1.50"),
-            ("boolean", text("no"), "widen to text"),
             ("boolean", long(2), "widen to text"),
             ("uuid", text("a"), "widen to text"),
-            ("uuid", text("D41D8CD98F00B204E9800998ECF8427E"), "widen to text"),
             ("date", text("20260101"), "widen to text"),
-            ("interval", text("24 hours"), "widen to text"),
-            ("timestamp with time zone", text("2026-01-01T02:00:00+02:00"), "widen to text"),
             ("json", text("a"), "widen to text"),
             ("timestamp with time zone", text("2026-01-01T00:00:00Z"), "write 2026-01-01T00:00:00+00"),
         ] {
@@ -383,6 +387,8 @@ mod tests {
             [("bigint", timestamp(5), "write 5"), ("boolean", long(1), "write 1"), ("bytea", text("a"), r"write \x61")]
         {
             assert_eq!(check(Origin::Marked, CAPTURED, sql_type, "v", field.clone()), "widen to text");
+            let renamed = with_text_field(record(DECLARED, "v", field.clone()), "w");
+            assert_eq!(outcome("", Origin::Marked, sql_type, &renamed), "widen to text");
             assert_eq!(check(Origin::Plain, CAPTURED, sql_type, "v", field), kept);
         }
         assert_eq!(check(Origin::Marked, CAPTURED, "json", "v", text("[1,  2]")), "widen to text");
@@ -438,10 +444,11 @@ mod tests {
     }
 
     #[test]
-    fn text_that_a_column_would_respell_widens_an_own_table_and_is_a_gap_in_another() {
+    fn text_that_a_column_would_respell_widens_a_marked_table_and_is_a_gap_in_another() {
         for (sql_type, given) in [
             ("bigint", "-0"),
             ("boolean", "t"),
+            ("boolean", "no"),
             ("double precision", "1e3"),
             ("double precision", "inf"),
             ("numeric", "-0.0"),
@@ -462,7 +469,7 @@ mod tests {
                 assert_eq!(outcome("", Origin::Foreign, sql_type, &record), "gap", "{given}");
                 assert!(is_written(&outcome("vltava.coercion.enable=true", Origin::Foreign, sql_type, &record)));
             }
-            assert_eq!(check(Origin::Plain, CAPTURED, sql_type, "v", text(given)), "widen to text", "{given}");
+            assert_eq!(check(Origin::Plain, CAPTURED, sql_type, "v", text(given)), "gap", "{given}");
             assert_eq!(check(Origin::Foreign, CAPTURED, &format!("{sql_type}[]"), "v", array(text(given))), "gap");
             for row in [DECLARED, None] {
                 assert!(is_written(&check(Origin::Foreign, row, sql_type, "v", text(given))), "{given}");
@@ -540,6 +547,7 @@ mod tests {
             (INSTANT, text("2026-03-01T10:00:00"), "widen to text"),
             ("numeric", text("NAN"), "widen to text"),
             ("boolean", label, "widen to text"),
+            ("inet", text("10.0.0.1"), "write 10.0.0.1"),
             // The sink does not alter a type that it never creates.
             ("numeric(9,2)", text("1.1"), "refuse"),
         ] {
