@@ -10,6 +10,7 @@ import pytest
 from harness.processes import wait_for
 
 ROOT = Path(__file__).parents[2]
+LOOPBACK = Path(__file__).with_name("loopback.yml")
 
 
 class Compose:
@@ -18,7 +19,7 @@ class Compose:
     def __init__(self, file: Path, project: str):
         has_plugin = subprocess.run(["docker", "compose", "version"], capture_output=True).returncode == 0
         program = ["docker", "compose"] if has_plugin else ["docker-compose"]
-        self.command = [*program, "--file", str(file), "--project-name", project]
+        self.command = [*program, "--file", str(file), "--file", str(LOOPBACK), "--project-name", project]
 
     def run(self, *arguments: str) -> str:
         done = subprocess.run([*self.command, *arguments], capture_output=True, text=True)
