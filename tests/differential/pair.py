@@ -15,6 +15,7 @@ from message_schemas import Message
 LOG = logging.getLogger(__name__)
 
 HOUR_MS = "3600000"
+WEEK_MS = "604800000"
 
 #: Nothing expires or is cleaned up during a test, however slow the machine, and nothing is delayed on purpose.
 SETTINGS = {
@@ -42,7 +43,8 @@ SETTINGS = {
     "share.coordinator.append.linger.ms": "0",
     "log.initial.task.delay.ms": HOUR_MS,
     "log.retention.check.interval.ms": HOUR_MS,
-    "offsets.retention.check.interval.ms": HOUR_MS,
+    # With a day or less, Vltava also checks 30 seconds after its start.
+    "offsets.retention.check.interval.ms": WEEK_MS,
     "producer.id.expiration.check.interval.ms": HOUR_MS,
 }
 

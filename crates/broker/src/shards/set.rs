@@ -66,8 +66,7 @@ impl<C: Coordinator> ShardSet<C> {
         let mut job = replicas.scheduler().job(name).with_period(interval);
         let (set, replicas) = (Arc::downgrade(self), Arc::downgrade(replicas));
         task::spawn(async move {
-            // A broker may be restarted more often than that.
-            let mut pause = interval.min(Duration::from_secs(30));
+            let mut pause = first_expiry_delay(interval);
             loop {
                 job.wait(std::mem::replace(&mut pause, interval)).await;
                 let Some(shards) = set.upgrade().map(|set| set.handles()) else { return };
@@ -196,5 +195,22 @@ async fn follow<C: Coordinator>(set: Weak<ShardSet<C>>, replicas: Weak<ReplicaMa
         if changed.is_err() {
             return;
         }
+    }
+}
+
+/// A broker may be restarted more often than its interval, so the first check is early. But operators suspend the expiry
+/// with a very long interval, and that must also delay the first check.
+fn first_expiry_delay(interval: Duration) -> Duration {
+    if interval <= Duration::from_hours(24) { interval.min(Duration::from_secs(30)) } else { interval }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_expiry_is_early_unless_the_interval_exceeds_a_day() {
+        let delays = [1, 600, 86_400, 86_401].map(|seconds| first_expiry_delay(Duration::from_secs(seconds)).as_secs());
+        assert_eq!(delays, [1, 30, 30, 86_401]);
     }
 }
