@@ -390,6 +390,10 @@ REQUESTS: list[Intended] = [
         reason="As in Fetch, the first batch is delivered whatever the limit. Kafka does so from a limit of 1.",
     ),
     Intended(
+        subject="ShareFetch", case=r".* MaxWaitMs=(min|-?\d)", path=r".*\.(Acquired)?Records", kafka="absent",
+        reason="Available records are delivered however short the wait. A busy Kafka sometimes returns none.",
+    ),
+    Intended(
         subject=r"\w+ShareGroupOffsets", case=".*=twice", kafka="NONE", vltava="NONE NONE",
         reason="Each entry of the request is answered. Kafka merges repeated ones.",
     ),
