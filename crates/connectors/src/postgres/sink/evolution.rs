@@ -13,8 +13,8 @@ use vltava_connect_api::number::Number;
 
 use super::destination::{Column, Destination, Origin, Scalar, Shape};
 use super::parameters::Rules;
-use super::spelling::{self, StringKind};
-use super::statement::{Action, Cell, Plan};
+use super::spelling;
+use super::statement::{Action, Cell, Plan, StringKind};
 use crate::postgres::sender::Sender;
 use crate::postgres::values::logical;
 

@@ -11,7 +11,7 @@ use anyhow::Context as _;
 use vltava_connect_api::{Schema, Type, Value};
 
 use super::destination::{Column, Scalar, Shape};
-use super::statement::Cell;
+use super::statement::{Cell, StringKind};
 use crate::postgres::sender::Sender;
 use crate::postgres::values::calendar::{Moment, TimeOfDay};
 use crate::postgres::values::{literal, logical};
@@ -19,17 +19,6 @@ use crate::postgres::values::{literal, logical};
 /// As PostgreSQL prints them, and as Debezium writes them.
 pub(super) const SPECIAL_NUMBERS: [&str; 6] =
     ["NaN", "Infinity", "-Infinity", "NAN", "POSITIVE_INFINITY", "NEGATIVE_INFINITY"];
-
-/// What a string in a cell stands for.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum StringKind {
-    /// A value of the column's type, in any spelling.
-    Literal,
-    /// The content of a source's text column.
-    Text,
-    /// It is captured, but the record does not list its text fields. It may be a decimal, for example.
-    TextOrOther,
-}
 
 pub(crate) fn is_respelled(cell: &Cell<'_>, column: &Column) -> bool {
     let is_changed = |value: &Value, schema: Option<&Schema>| match value {

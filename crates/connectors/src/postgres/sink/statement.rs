@@ -13,7 +13,6 @@ use super::destination::Generated;
 use super::flavor::Flavor;
 use super::placeholder::Placeholder;
 use super::selection::Selection;
-use super::spelling::StringKind;
 use crate::postgres::sender::Sender;
 use crate::postgres::values::names::Case;
 
@@ -96,6 +95,17 @@ pub(crate) struct Cell<'a> {
     pub(crate) is_unchanged: bool,
     /// Of its column, once the table is known.
     pub(crate) generated: Option<Generated>,
+}
+
+/// What a string in a cell stands for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StringKind {
+    /// A value of the column's type, in any spelling.
+    Literal,
+    /// The content of a source's text column.
+    Text,
+    /// It is captured, but the record does not list its text fields. It may be a decimal, for example.
+    TextOrOther,
 }
 
 /// A key, a value or a row.
