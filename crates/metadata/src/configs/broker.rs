@@ -400,7 +400,7 @@ const GENERAL: &[ConfigDef] = &[
     int("offsets.load.buffer.size", "5242880", High).at_least(1).honoured()
         .doc("How much a group coordinator reads at a time while it loads a partition of the offsets topic."),
     long("offsets.retention.check.interval.ms", "600000", High).at_least(1).honoured()
-        .doc("How often expired offsets are removed."),
+        .doc("How often expired offsets are removed. The first check is within 30 seconds of a start, unless the interval exceeds a day."),
     int("offsets.retention.minutes", "10080", High)
         .at_least(1)
         .honoured()

@@ -15,7 +15,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
     int("transaction.remove.expired.transaction.cleanup.interval.ms", "3600000", Low)
         .at_least(1)
         .honoured()
-        .doc("How often expired transactional ids are removed."),
+        .doc("How often expired transactional ids are removed. The first check is within 30 seconds of a start, unless the interval exceeds a day."),
     int("transaction.state.log.load.buffer.size", "5242880", High)
         .at_least(1)
         .honoured()
