@@ -3,7 +3,7 @@
 //! A schema cannot do that: a converter may omit it, a transform may rename it, and a decimal may be a string in it.
 //!
 //! The header is a string with a token for each field: `#` and the CRC-32C of the name, in eight hexadecimal digits.
-//! No header converter escapes a token, so tokens can be read and replaced without knowing the converter.
+//! No header converter escapes a token, so tokens can be read and edited without knowing the converter.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -52,17 +52,17 @@ pub fn token(field: &str) -> String {
     format!("#{:08x}", crc32c::crc32c(field.as_bytes()))
 }
 
-/// Makes the header follow a transform that renames or drops fields. The token of a dropped one becomes dashes.
-pub fn rename(record: &mut Record, renames: &[(Arc<str>, Option<Arc<str>>)]) {
+/// Gives each new name the kind of its old one. An old name stays listed, because the key may still have it.
+pub fn rename(record: &mut Record, renames: &[(Arc<str>, Arc<str>)]) {
     let header = record.headers.iter_mut().find(|header| is_list(header));
     let Some(value) = header.and_then(|header| header.value.as_mut()) else { return };
     let (listed, mut renamed) = (TextFields::parse(value), value.to_vec());
-    for (old, new) in renames {
-        if let Some(at) = listed.position(old) {
-            let new = new.as_deref().map_or_else(|| "-".repeat(TOKEN_BYTES), token);
-            renamed[at..at + TOKEN_BYTES].copy_from_slice(new.as_bytes());
-        }
+    let Some(&start) = listed.0.values().next() else { return };
+    for at in renames.iter().filter_map(|(_, new)| listed.position(new)) {
+        renamed[at..at + TOKEN_BYTES].fill(b'-');
     }
+    let added: String = renames.iter().filter(|(old, _)| listed.contains(old)).map(|(_, new)| token(new)).collect();
+    renamed.splice(start..start, added.bytes());
     *value = renamed.into();
 }
 
@@ -88,10 +88,12 @@ mod tests {
             let mut record = Record::new("t".into(), Data::default()).with_headers(headers);
             let listed = |record: &Record| ["a", "b", "\"#č"].map(|field| TextFields::of(record).contains(field));
             assert_eq!(listed(&record), [true, false, true]);
-            rename(&mut record, &[("a".into(), Some("b".into())), ("b".into(), Some("a".into()))]);
+            rename(&mut record, &[("a".into(), "b".into()), ("b".into(), "a".into())]);
             assert_eq!(listed(&record), [false, true, true]);
-            rename(&mut record, &[("a".into(), Some("b".into())), ("b".into(), None)]);
-            assert_eq!(listed(&record), [false, false, true]);
+            rename(&mut record, &[("b".into(), "a".into())]);
+            assert_eq!(listed(&record), [true, true, true]);
+            rename(&mut record, &[("c".into(), "b".into())]);
+            assert_eq!(listed(&record), [true, false, true]);
         }
     }
 }

@@ -156,22 +156,19 @@ impl Transform for ReplaceField {
             return Ok(());
         }
         let fields = fields(&mut data.value, None)?;
-        let mut changes = Vec::new();
+        let mut renames = Vec::new();
         for (old, value) in std::mem::take(fields) {
-            let new = self.rules.new_name(&old);
-            if let Some(name) = &new {
-                ensure!(fields.insert(Arc::clone(name), value).is_none(), "two fields are named {name:?}");
+            if let Some(name) = self.rules.new_name(&old) {
+                ensure!(fields.insert(Arc::clone(&name), value).is_none(), "two fields are named {name:?}");
+                renames.extend((name != old).then_some((old, name)));
             }
-            changes.extend((new.as_ref() != Some(&old)).then_some((old, new)));
         }
         if let Some(schema) = data.schema.as_mut().filter(|schema| schema.is_struct()) {
             let replace = |field: &Field| Some(Field { name: self.rules.new_name(&field.name)?, ..field.clone() });
             let derive = || Ok(with_fields(schema, schema.fields().iter().filter_map(replace).collect()).into());
             *schema = Arc::clone(self.schemas.get(schema, derive)?);
         }
-        if self.target.is_captured(record) {
-            text_fields::rename(record, &changes);
-        }
+        text_fields::rename(record, &renames);
         Ok(())
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::{bail, ensure};
-use vltava_connect_api::change_event::Envelope;
+use vltava_connect_api::change_event::is_row;
 use vltava_connect_api::{Field, Fields, Kind, Record, Schema, SchemaCache, Setting, Type, Value, text_fields};
 
 use super::interface::{Arguments, Built, Target, Transform};
@@ -30,9 +30,13 @@ impl Flatten {
 impl Transform for Flatten {
     fn apply(&mut self, record: &mut Record) -> anyhow::Result<()> {
         let is_captured = self.target.is_captured(record);
-        if is_captured && let Some((Value::Object(row), _)) = Envelope::of(&record.value).map(Envelope::after) {
-            let renames = row.keys().map(|name| (Arc::clone(name), Some(self.delimiter.join("after", name))));
-            let renames: Vec<_> = renames.collect();
+        if is_captured && let Value::Object(envelope) = &record.value.value {
+            let mut renames = Vec::new();
+            for part in ["before", "after"] {
+                if let Some(Value::Object(row)) = envelope.get(part) {
+                    renames.extend(row.keys().map(|name| (Arc::clone(name), self.delimiter.join(part, name))));
+                }
+            }
             text_fields::rename(record, &renames);
         }
         let data = self.target.of(record);
@@ -63,6 +67,7 @@ impl Delimiter {
         keeps_nulls: bool,
         flat: &mut Fields,
     ) -> anyhow::Result<()> {
+        let keeps_nulls = keeps_nulls || schema.is_some_and(is_row);
         let mut add = |name: &Arc<str>, value: Value, schema: Option<&Schema>| {
             let name = self.join(prefix, name);
             match value {
