@@ -57,6 +57,7 @@ def evolving(database, topic, table):
 def expect_respelling(worker, connector, column):
     gap = wait_for("the gap", lambda: worker.task(connector).get("last_gap"), TIMEOUT)["message"]
     assert f'column "{column}"' in gap and "does not keep the source's text" in gap
+    assert ("empty the table" in gap) == (column == "id")
     assert worker.task(connector)["state"] == "RUNNING"
 
 
@@ -99,6 +100,10 @@ def test_a_key_that_earlier_releases_respelled_adds_no_second_row(make_worker, c
     expect_respelling(worker, name, "id")
     send(cluster, name, {"id": ("string", OTHER_UUID.upper())})
     expect_rows(database, f"SELECT id FROM {name} ORDER BY id", f"{UUID}\n{OTHER_UUID}")
+    # As the gap advises. The record stands for the snapshot.
+    database.sql(f"ALTER TABLE {name} ALTER id TYPE text; TRUNCATE {name}")
+    send(cluster, name, {"id": ("string", UUID.upper())})
+    expect_rows(database, f"SELECT id FROM {name}", UUID.upper())
 
 
 def test_captured_text_is_not_respelled_and_a_reread_column_is_no_gap(make_worker, database, name):
@@ -153,14 +158,15 @@ def test_text_is_no_decimal(make_worker, database, name, converters):
 
 
 @pytest.mark.parametrize(
-    "steps",
+    "steps, has_headers",
     [
-        ["ExtractNewRecordState", "SetSchemaMetadata$Value schema.name=com.example.Order"],
-        ["Flatten$Value", "ReplaceField$Value include=after.price renames=after.price:price"],
+        (["ExtractNewRecordState", "SetSchemaMetadata$Value schema.name=com.example.Order"], "true"),
+        (["Flatten$Value", "ReplaceField$Value include=after.price renames=after.price:price"], "true"),
+        (["ExtractNewRecordState", "Flatten$Value"], "false"),
     ],
-    ids=["named", "flattened"],
+    ids=["named", "flattened", "without-headers"],
 )
-def test_nulls_and_text_are_kept(make_worker, database, name, steps):
+def test_nulls_and_text_are_kept(make_worker, database, name, steps, has_headers):
     copy, transforms = f"{name}_copy", {"transforms": "0,1"}
     for alias, (kind, *settings) in enumerate(map(str.split, steps)):
         pairs = [("type", kind), *(setting.split("=") for setting in settings)]
@@ -168,11 +174,31 @@ def test_nulls_and_text_are_kept(make_worker, database, name, steps):
     database.sql(f"""CREATE TABLE {name} (id integer PRIMARY KEY, price double precision DEFAULT 7);
         INSERT INTO {name} VALUES (1, NULL)""")
     worker = make_worker().start()
-    worker.create(capture(database, name, name) | transforms)
+    worker.create(capture(database, name, name) | transforms | {"extended.headers.enabled": has_headers})
     worker.create(evolving(database, f"{name}.public.{name}", copy))
     expect_rows(database, f"SELECT * FROM {copy}", "1|")
     database.sql(f"ALTER TABLE {name} ALTER price TYPE text; INSERT INTO {name} VALUES (2, '1.10')")
     expect_rows(database, f"SELECT * FROM {copy} ORDER BY id", "1|\n2|1.10")
+
+
+def test_text_is_kept_in_the_key_and_the_old_row_of_a_flattened_envelope(make_worker, database, name):
+    copy = f"{name}_copy"
+    transforms = {
+        "transforms": "f,r",
+        "transforms.f.type": "Flatten$Value",
+        "transforms.r.type": "ReplaceField$Value",
+        "transforms.r.include": "before.paid,after.paid",
+        "transforms.r.renames": "before.paid:was_paid,after.paid:paid",
+    }
+    database.sql(f"""CREATE TABLE {name} (id text PRIMARY KEY, paid text); ALTER TABLE {name} REPLICA IDENTITY FULL;
+        CREATE TABLE {copy} (id uuid PRIMARY KEY, was_paid boolean, paid text);
+        COMMENT ON TABLE {copy} IS 'Managed by Vltava'; INSERT INTO {name} VALUES ('{UUID.upper()}', 'no')""")
+    worker = make_worker().start()
+    worker.create(capture(database, name, name) | WITHOUT_SCHEMAS | transforms)
+    worker.create(evolving(database, f"{name}.public.{name}", copy) | WITHOUT_SCHEMAS)
+    expect_rows(database, f"SELECT * FROM {copy}", f"{UUID.upper()}||no")
+    database.sql(f"UPDATE {name} SET paid = 'yes'")
+    expect_rows(database, f"SELECT * FROM {copy}", f"{UUID.upper()}|no|yes")
 
 
 def test_json_that_an_application_derives_with_the_captured_headers_is_accepted(make_worker, cluster, database, name):

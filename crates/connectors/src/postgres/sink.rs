@@ -499,7 +499,7 @@ impl Session {
                 && evolution::holds(cell, &columns[column], &options.rules)
                 && self.respelled_columns.insert((Arc::clone(&table), column.clone()))
             {
-                self.gaps.push(losses::respelled(&table, column, record));
+                self.gaps.push(losses::respelled(&table, column, columns[column].is_key, record));
             }
             let times = options.rules.converted_times(parameter, &columns[column]).map_err(rejected)?;
             converted_times.extend(times.into_iter().map(|time| (column.clone(), time)));

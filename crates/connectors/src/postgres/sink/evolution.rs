@@ -129,24 +129,31 @@ fn widening(cell: &Cell<'_>, column: &Column, rules: &Rules, is_marked: bool) ->
 /// then take a value in another meaning: a date as its count of days, or an instant without its zone.
 ///
 /// A schema is the source's type, unless it is a plain string, which also stands for decimals and addresses if
-/// the record does not list it as text. Without a schema, only a string shows a change.
+/// the record does not list it as text. Without a schema, a number may stand for a date or a decimal.
 fn has_new_source_type(cell: &Cell<'_>, column: &Column, declared: &str, to: &str) -> bool {
     let is_listed = cell.string_kind == StringKind::Text;
+    let shows_type = match &*cell.value {
+        _ if cell.schema.is_some() => true,
+        Value::String(text) => !spelling::SPECIAL_NUMBERS.contains(&text.as_str()),
+        Value::Array(_) | Value::Object(_) => false,
+        value => matches!(value, Value::Boolean(_)) || column.scalar == Scalar::Boolean,
+    };
+    // A row whose schema a transform has renamed is known only by its sender.
     (cell.is_captured || cell.sender == Sender::Vltava)
-        && (cell.schema.is_some() || is_string(|text| !spelling::SPECIAL_NUMBERS.contains(&text), cell))
+        && shows_type
         && match column.scalar {
             _ if column.shape == Shape::Array && !declared.ends_with("[]") => true,
             Scalar::Json => is_text(declared),
-            Scalar::Integer if is_string(|text| text.contains('.'), cell) => true,
+            Scalar::Integer if is_string(|text| text.parse::<i64>().is_err(), cell) => true,
             // A wider number can wait until a value needs it. A view on the column would refuse the change.
             Scalar::Integer => is_text(to) && !is_text(declared),
             // The sink has created it for floats, which never arrive as strings.
             Scalar::Real => is_text(to),
-            Scalar::Double => true,
+            Scalar::Boolean | Scalar::Double => true,
             Scalar::Bytes => cell.schema.is_some(),
             // These would respell text that has a connector's form.
             Scalar::Timestamp { .. } | Scalar::Time { .. } | Scalar::Interval { .. } | Scalar::Numeric { .. }
-                if is_listed =>
+                if is_listed && matches!(column.shape, Shape::Single | Shape::Array) =>
             {
                 true
             }
@@ -322,6 +329,7 @@ mod tests {
             "date" => Sql::DATE,
             "interval" => Sql::INTERVAL,
             "timestamp with time zone" => Sql::TIMESTAMPTZ,
+            "tsrange" => Sql::TS_RANGE,
             "uuid" => Sql::UUID,
             "json" => Sql::JSON,
             "text" => Sql::TEXT,
@@ -548,6 +556,7 @@ mod tests {
             ("numeric", text("NAN"), "widen to text"),
             ("boolean", label, "widen to text"),
             ("inet", text("10.0.0.1"), "write 10.0.0.1"),
+            ("tsrange", text("empty"), "write empty"),
             // The sink does not alter a type that it never creates.
             ("numeric(9,2)", text("1.1"), "refuse"),
         ] {
@@ -561,6 +570,8 @@ mod tests {
         for (sql_type, given, expected) in [
             ("double precision", "1.10", "widen to text"),
             ("bigint", "5.00", "widen to text"),
+            ("bigint", UUID, "widen to text"),
+            ("boolean", "yes", "widen to text"),
             ("json", "1e3", "widen to text"),
             ("json", "{a,b}", "widen to text"),
             ("double precision", "NaN", "write NaN"),
@@ -573,6 +584,20 @@ mod tests {
                 let outcome = outcome("vltava.bytea.encoding=base64", Origin::Marked, sql_type, &record);
                 assert!(outcome.starts_with(expected), "{sql_type}, {given}: {outcome}");
             }
+        }
+    }
+
+    #[test]
+    fn a_marked_table_tells_booleans_from_numbers_without_a_schema() {
+        let boolean = (Schema::new(Type::Boolean), Value::Boolean(true));
+        for (sql_type, field, expected) in [
+            ("boolean", long(1), "widen to text"),
+            ("bigint", boolean.clone(), "widen to text"),
+            ("boolean", boolean, "write true"),
+            ("double precision", long(1), "write 1"),
+        ] {
+            let record = with_text_field(record(None, "v", field), "w");
+            assert_eq!(outcome("", Origin::Marked, sql_type, &record), expected, "{sql_type}");
         }
     }
 

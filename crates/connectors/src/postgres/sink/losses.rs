@@ -85,10 +85,12 @@ impl Loss {
     }
 }
 
-pub(crate) fn respelled(table: &str, column: &str, first: &Record) -> String {
+pub(crate) fn respelled(table: &str, column: &str, is_key: bool, first: &Record) -> String {
+    // The snapshot would not match the respelled keys, and add their rows again.
+    let emptying = if is_key { ", empty the table" } else { "" };
     format!(
         "column {column} of table {table} does not keep the source's text as it is written, first at {}; make it a \
-         text column and take a snapshot, or set {}=true if it is meant to convert the text",
+         text column{emptying} and take a snapshot, or set {}=true if it is meant to convert the text",
         position(first),
         super::parameters::COERCION.name
     )
