@@ -57,7 +57,7 @@ def evolving(database, topic, table):
 def expect_respelling(worker, connector, column):
     gap = wait_for("the gap", lambda: worker.task(connector).get("last_gap"), TIMEOUT)["message"]
     assert f'column "{column}"' in gap and "does not keep the source's text" in gap
-    assert ("empty the table" in gap) == (column == "id")
+    assert ("the old spelling" in gap) == (column == "id")
     assert worker.task(connector)["state"] == "RUNNING"
 
 
@@ -101,9 +101,9 @@ def test_a_key_that_earlier_releases_respelled_adds_no_second_row(make_worker, c
     send(cluster, name, {"id": ("string", OTHER_UUID.upper())})
     expect_rows(database, f"SELECT id FROM {name} ORDER BY id", f"{UUID}\n{OTHER_UUID}")
     # As the gap advises. The record stands for the snapshot.
-    database.sql(f"ALTER TABLE {name} ALTER id TYPE text; TRUNCATE {name}")
+    database.sql(f"ALTER TABLE {name} ALTER id TYPE text")
     send(cluster, name, {"id": ("string", UUID.upper())})
-    expect_rows(database, f"SELECT id FROM {name}", UUID.upper())
+    expect_rows(database, f"SELECT id FROM {name} WHERE id <> lower(id)", UUID.upper())
 
 
 def test_captured_text_is_not_respelled_and_a_reread_column_is_no_gap(make_worker, database, name):

@@ -149,7 +149,9 @@ fn has_new_source_type(cell: &Cell<'_>, column: &Column, declared: &str, to: &st
             Scalar::Integer => is_text(to) && !is_text(declared),
             // The sink has created it for floats, which never arrive as strings.
             Scalar::Real => is_text(to),
-            Scalar::Boolean | Scalar::Double => true,
+            Scalar::Double => true,
+            // `ExtractNewRecordState` writes `__deleted` like that.
+            Scalar::Boolean => !is_string(|text| matches!(text, "true" | "false"), cell),
             Scalar::Bytes => cell.schema.is_some(),
             // These would respell text that has a connector's form.
             Scalar::Timestamp { .. } | Scalar::Time { .. } | Scalar::Interval { .. } | Scalar::Numeric { .. }
@@ -571,7 +573,8 @@ mod tests {
             ("double precision", "1.10", "widen to text"),
             ("bigint", "5.00", "widen to text"),
             ("bigint", UUID, "widen to text"),
-            ("boolean", "yes", "widen to text"),
+            ("boolean", "1", "widen to text"),
+            ("boolean", "false", "write false"),
             ("json", "1e3", "widen to text"),
             ("json", "{a,b}", "widen to text"),
             ("double precision", "NaN", "write NaN"),

@@ -86,11 +86,11 @@ impl Loss {
 }
 
 pub(crate) fn respelled(table: &str, column: &str, is_key: bool, first: &Record) -> String {
-    // The snapshot would not match the respelled keys, and add their rows again.
-    let emptying = if is_key { ", empty the table" } else { "" };
+    // The snapshot does not match the respelled keys, and adds their rows again.
+    let cleanup = if is_key { ", then delete the rows whose key has the old spelling" } else { "" };
     format!(
         "column {column} of table {table} does not keep the source's text as it is written, first at {}; make it a \
-         text column{emptying} and take a snapshot, or set {}=true if it is meant to convert the text",
+         text column and take a snapshot{cleanup}, or set {}=true if it is meant to convert the text",
         position(first),
         super::parameters::COERCION.name
     )
