@@ -57,7 +57,7 @@ def evolving(database, topic, table):
 def expect_respelling(worker, connector, column):
     gap = wait_for("the gap", lambda: worker.task(connector).get("last_gap"), TIMEOUT)["message"]
     assert f'column "{column}"' in gap and "does not keep the source's text" in gap
-    assert ("the old spelling" in gap) == (column == "id")
+    assert ("delete the rows" in gap) == (column == "id")
     assert worker.task(connector)["state"] == "RUNNING"
 
 

@@ -42,6 +42,8 @@ pub(crate) enum Change {
 /// `creates_tables` tells whether the sink's settings let it create tables.
 pub(crate) fn changes(plan: &Plan<'_>, table: &Destination, rules: &Rules, creates_tables: bool) -> Vec<Change> {
     let (is_own, is_marked) = (is_own(plan, table, creates_tables), table.origin == Origin::Marked);
+    // The setting covers all of a connector's tables, but a marked one can keep the value instead.
+    let rules = &if is_marked { rules.without_coercion() } else { *rules };
     let relax = |(name, column): (&String, &Column)| {
         (column.is_required && !column.is_key).then(|| Change::Relax { column: name.clone() })
     };
@@ -406,6 +408,21 @@ mod tests {
         assert_eq!(check(Origin::Marked, CAPTURED, "integer", "v", text("2.0")), "widen to text");
         assert_eq!(check(Origin::Marked, CAPTURED, "integer", "v", long(7)), "write 7");
         assert_eq!(check(Origin::Plain, CAPTURED, "integer", "v", long(7)), "write 7");
+    }
+
+    #[test]
+    fn a_marked_table_widens_instead_of_coercing() {
+        for (sql_type, field, expected) in [
+            ("integer", text("01067"), "widen to text"),
+            ("uuid", text(&UUID.to_uppercase()), "widen to text"),
+            ("real", double(0.123_456_789_012), "widen to double precision"),
+        ] {
+            let coerce = |origin| {
+                outcome("vltava.coercion.enable=true", origin, sql_type, &record(CAPTURED, "v", field.clone()))
+            };
+            assert_eq!(coerce(Origin::Marked), expected);
+            assert!(is_written(&coerce(Origin::Plain)), "{sql_type}");
+        }
     }
 
     #[test]

@@ -87,7 +87,7 @@ impl Loss {
 
 pub(crate) fn respelled(table: &str, column: &str, is_key: bool, first: &Record) -> String {
     // The snapshot does not match the respelled keys, and adds their rows again.
-    let cleanup = if is_key { ", then delete the rows whose key has the old spelling" } else { "" };
+    let cleanup = if is_key { ", then delete the rows whose key the source does not have" } else { "" };
     format!(
         "column {column} of table {table} does not keep the source's text as it is written, first at {}; make it a \
          text column and take a snapshot{cleanup}, or set {}=true if it is meant to convert the text",

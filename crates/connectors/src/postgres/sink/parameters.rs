@@ -47,6 +47,7 @@ const REINTERPRETED: &str = "the column's type would not keep the string as it i
 const NOT_ISO: &str = "the string is not in the ISO 8601 form of the column's type";
 
 /// The settings of the conversion.
+#[derive(Clone, Copy)]
 pub(crate) struct Rules {
     coerces: bool,
     bytea_encoding: Option<Encoding>,
@@ -83,6 +84,10 @@ impl Rules {
             nanos_per_epoch_unit: config.choice(EPOCH_UNIT.name, &units)?,
             is_utc: TimeZone::new(config)?.is_utc(),
         })
+    }
+
+    pub(crate) const fn without_coercion(self) -> Self {
+        Self { coerces: false, ..self }
     }
 
     pub(crate) fn parameter(&self, cell: &Cell<'_>, column: &Column) -> anyhow::Result<Parameter> {
