@@ -182,6 +182,8 @@ def test_explicit_assignments_stay_except_for_repairs(make_cluster):
     cluster = make_cluster(4, **PROMPT, **REPLICATED)
     admin = admin_of(cluster)
     admin.create_topics([NewTopic(TOPIC, 3, replica_assignment=[[1, 2]] * 3)])[TOPIC].result(30)
+    # Without it, the reassignment would empty these brokers, and they would take no repairs.
+    admin.create_topics([NewTopic("other", 1, replica_assignment=[[3, 4]])])["other"].result(30)
     create_topic(cluster, "reassigned", 1, replicas=2)
     assert cluster.ask(lambda connection: wire.reassign(connection, "reassigned", 0, [1, 2])) == "NONE"
     wait_for_replicas(cluster, {1: 1, 2: 1}, "reassigned")
