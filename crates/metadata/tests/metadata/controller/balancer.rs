@@ -60,18 +60,22 @@ fn wait(world: &mut World, seconds: u32) {
 
 fn wait_with_full_disk(world: &mut World, seconds: u32, full: Option<BrokerId>) {
     for _ in 0..seconds {
-        tick(world, full);
-        if let Some(survey) = world.controller.survey(&world.image, world.now_ms) {
-            world.controller.on_planned(survey.plan());
-        }
+        tick(world, full, "");
+        plan_if_due(world);
     }
 }
 
-/// A second without a new plan.
-fn tick(world: &mut World, full: Option<BrokerId>) {
+fn plan_if_due(world: &mut World) {
+    if let Some(survey) = world.controller.survey(&world.image, world.now_ms) {
+        world.controller.on_planned(survey.plan());
+    }
+}
+
+/// A second without a new plan. Broker 2's heartbeat has the flags.
+fn tick(world: &mut World, full: Option<BrokerId>, flags: &str) {
     world.now_ms += 1000;
-    for broker in world.image.clone().live_brokers() {
-        world.run(&format!("heartbeat {}", broker.broker_id));
+    for id in world.image.clone().live_brokers().map(|broker| broker.broker_id) {
+        world.run(&format!("heartbeat {id} {}", if id == BrokerId(2) { flags } else { "" }));
     }
     report(world, |_| 1 << 30, full);
     world.tick();
@@ -261,7 +265,7 @@ fn a_plan_ends_at_a_step_whose_partition_has_changed() {
         for _ in 0..30 {
             started.extend(world.image.balancer.moves.keys().map(|id| id.partition.0));
             catch_up(&mut world);
-            tick(&mut world, None);
+            tick(&mut world, None, "");
         }
         started.dedup();
         started
@@ -292,29 +296,22 @@ fn a_replica_on_a_full_disk_is_replaced_at_once_only_while_its_broker_runs() {
 
 #[test]
 fn a_rebuild_continues_after_a_heartbeat_that_was_sent_while_its_log_was_created() {
-    let second = |world: &mut World, flags: &[&str]| {
-        world.now_ms += 1000;
-        for (id, flags) in [(1, &[][..]), (2, flags), (3, &[])] {
-            world.heartbeat(BrokerId(id), flags);
-        }
-        report(world, |_| 1 << 30, None);
-        world.tick();
-        if let Some(survey) = world.controller.survey(&world.image, world.now_ms) {
-            world.controller.on_planned(survey.plan());
-        }
+    let second = |world: &mut World, flags: &str| {
+        tick(world, None, flags);
+        plan_if_due(world);
     };
     let mut world = world("up 1 2 3; create t on=1,2; config brokers vltava.balancer.dead.broker.timeout.ms=2000");
     world.run("config brokers vltava.balancer.interval.ms=1000");
-    (0..20).for_each(|_| second(&mut world, &["offline=t-0"]));
+    (0..20).for_each(|_| second(&mut world, "offline=t-0"));
     assert_eq!((counts(&world), world.image.balancer.moves.len()), (vec![1, 1, 0], 1));
     let moves = world.image.balancer.moves.clone();
-    second(&mut world, &[]);
+    second(&mut world, "");
     for _ in 0..20 {
-        second(&mut world, &["offline=t-0"]);
+        second(&mut world, "offline=t-0");
         assert_eq!(world.image.balancer.moves, moves);
     }
     // The broker never reports the new log.
-    (0..60).for_each(|_| second(&mut world, &["offline=t-0"]));
+    (0..60).for_each(|_| second(&mut world, "offline=t-0"));
     assert_eq!(world.image.replica_count(BrokerId(3)), 1);
 }
 
