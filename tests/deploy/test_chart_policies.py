@@ -192,12 +192,14 @@ def test_the_packaged_chart_has_every_alert_for_its_own_cluster(tmp_path):
     source = yaml.safe_load((ROOT / "deploy/compose/prometheus/alerts.yml").read_text())
     rules, originals = ([rule for group in one["groups"] for rule in group["rules"]] for one in (spec, source))
     scope = 'namespace="default",service="vltava-headless"'
+    assert {rule["labels"].get("severity") for rule in rules} == {"critical", "warning"}
     missing = rules.pop()
     assert (missing["alert"], missing["expr"]) == ("BrokersMissing", f"(count(up{{{scope}}}) or vector(0)) < 3")
     for rule, original in zip(rules, originals, strict=True):
         assert rule["expr"].replace(f"{{{scope}}}", "").replace(f"{scope},", "") == original["expr"]
         assert rule["expr"].count(scope) == len(re.findall(r"\bup\b|\bvltava_", original["expr"])) > 0
-        assert rule | {"expr": "", "labels": {}} == original | {"expr": "", "labels": {}}
+        labels = original["labels"] | {"namespace": "default", "service": "vltava-headless"}
+        assert rule | {"expr": ""} == original | {"expr": "", "labels": labels}
     (tmp_path / "rules.yml").write_text(yaml.safe_dump(spec))
     if shutil.which("promtool"):
         subprocess.run(["promtool", "check", "rules", tmp_path / "rules.yml"], check=True)

@@ -14,7 +14,7 @@ tests:
       - alertname: QuorumLost
         eval_time: 25s
         exp_alerts:
-          - exp_labels: {instance: a}
+          - exp_labels: {severity: critical, instance: a}
             exp_annotations:
               summary: "a has lost the metadata quorum: what it reports of brokers and partitions is stale"
       - alertname: QuorumLost
@@ -29,7 +29,8 @@ tests:
       - alertname: NoController
         eval_time: 40s
         exp_alerts:
-          - exp_annotations:
+          - exp_labels: {severity: critical}
+            exp_annotations:
               summary: "0 nodes say that they lead the metadata quorum"
 
   - name: dropped log lines are reported
@@ -43,7 +44,7 @@ tests:
       - alertname: LogLinesDropped
         eval_time: 2m
         exp_alerts:
-          - exp_labels: {instance: a, log: main}
+          - exp_labels: {severity: warning, instance: a, log: main}
             exp_annotations:
               summary: "a drops lines of its main log"
 
@@ -60,7 +61,7 @@ tests:
       - alertname: MirrorNotCopying
         eval_time: 6m
         exp_alerts:
-          - exp_labels: {mirror: old}
+          - exp_labels: {severity: warning, mirror: old}
             exp_annotations:
               summary: "mirror old does not copy everything; see vltava mirror status"
 
@@ -75,7 +76,7 @@ tests:
       - alertname: SchemaRegistryUnavailable
         eval_time: 2m
         exp_alerts:
-          - exp_labels: {instance: a}
+          - exp_labels: {severity: critical, instance: a}
             exp_annotations:
               summary: "the schema registry on a cannot read _schemas"
 
@@ -94,13 +95,13 @@ tests:
       - alertname: DeadLettersBlocked
         eval_time: 6m
         exp_alerts:
-          - exp_labels: {group: stuck}
+          - exp_labels: {severity: warning, group: stuck}
             exp_annotations:
               summary: "queue stuck cannot write its dead letters; see vltava queues describe"
       - alertname: QueueLate
         eval_time: 6m
         exp_alerts:
-          - exp_labels: {group: stuck, topic: jobs}
+          - exp_labels: {severity: warning, group: stuck, topic: jobs}
             exp_annotations:
               summary: "queue stuck has not finished a record of jobs after 40m 0s"
 
@@ -123,19 +124,19 @@ tests:
       - alertname: GroupLate
         eval_time: 6m
         exp_alerts:
-          - exp_labels: {group: large, topic: t}
+          - exp_labels: {severity: warning, group: large, topic: t}
             exp_annotations:
               summary: "large is 10m 0s behind in t"
-          - exp_labels: {group: small, topic: t}
+          - exp_labels: {severity: warning, group: small, topic: t}
             exp_annotations:
               summary: "small is 10m 0s behind in t"
-          - exp_labels: {group: on-an-older-broker, topic: t}
+          - exp_labels: {severity: warning, group: on-an-older-broker, topic: t}
             exp_annotations:
               summary: "on-an-older-broker is 10m 0s behind in t"
       - alertname: QueueLate
         eval_time: 6m
         exp_alerts:
-          - exp_labels: {group: large-queue, topic: t}
+          - exp_labels: {severity: warning, group: large-queue, topic: t}
             exp_annotations:
               summary: "queue large-queue has not finished a record of t after 40m 0s"
 
@@ -150,7 +151,7 @@ tests:
       - alertname: ObjectStoreUnavailable
         eval_time: 3m
         exp_alerts:
-          - exp_labels: {instance: a}
+          - exp_labels: {severity: critical, instance: a}
             exp_annotations:
               summary: "a cannot use the object store: old records are unreadable, and its disks fill"
 
@@ -165,7 +166,7 @@ tests:
       - alertname: UploadsFailing
         eval_time: 6m
         exp_alerts:
-          - exp_labels: {topic: a}
+          - exp_labels: {severity: warning, topic: a}
             exp_annotations:
               summary: "uploads of a fail, so its records stay on disk; see vltava doctor"
 
@@ -180,7 +181,8 @@ tests:
       - alertname: BackupOverdue
         eval_time: 16m
         exp_alerts:
-          - exp_annotations:
+          - exp_labels: {severity: warning}
+            exp_annotations:
               summary: "the cluster has no recent backup point; see vltava doctor"
 
   - name: a growing upload lag is reported, and one that is steady or rose once is not
@@ -196,7 +198,7 @@ tests:
       - alertname: UploadsFallingBehind
         eval_time: 90m
         exp_alerts:
-          - exp_labels: {topic: a}
+          - exp_labels: {severity: warning, topic: a}
             exp_annotations:
               summary: "a is written faster than it is uploaded"
 
@@ -211,7 +213,7 @@ tests:
       - alertname: RemoteRecordsUnreadable
         eval_time: 1m
         exp_alerts:
-          - exp_labels: {topic: a}
+          - exp_labels: {severity: critical, topic: a}
             exp_annotations:
               summary: "an object of a is corrupt or missing; see vltava doctor"
 
@@ -226,7 +228,7 @@ tests:
       - alertname: RemoteDeletionsFailing
         eval_time: 31m
         exp_alerts:
-          - exp_labels: {instance: a}
+          - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: "a cannot delete obsolete objects, so deleted records stay in the object store"
 
@@ -245,7 +247,7 @@ tests:
       - alertname: RestoreCatalogStale
         eval_time: 16m
         exp_alerts:
-          - exp_labels: {instance: a}
+          - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: "a cannot save configs or positions for a restore; see vltava doctor"
 
@@ -260,7 +262,7 @@ tests:
       - alertname: RemoteClaimFailing
         eval_time: 16m
         exp_alerts:
-          - exp_labels: {instance: a}
+          - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: "a cannot renew the claim to the object store; see vltava doctor"
 
@@ -273,7 +275,8 @@ tests:
       - alertname: RemoteSecondWriter
         eval_time: 0m
         exp_alerts:
-          - exp_annotations:
+          - exp_labels: {severity: critical}
+            exp_annotations:
               summary: "Uploads have stopped, because a cluster from the same disks uses the object store; see vltava doctor"
 
   - name: history in another cluster's directory is reported until it is copied
@@ -285,7 +288,8 @@ tests:
       - alertname: RemoteHistoryShared
         eval_time: 0m
         exp_alerts:
-          - exp_annotations:
+          - exp_labels: {severity: warning}
+            exp_annotations:
               summary: "Tiered history is in a directory that the cluster has forked from; see vltava doctor"
       - alertname: RemoteHistoryShared
         eval_time: 1m
@@ -301,8 +305,7 @@ tests:
       - alertname: ClockSkewed
         eval_time: 5m
         exp_alerts:
-          - exp_labels:
-              instance: a
+          - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: "the clock of a differs from the other nodes'; synchronize the clocks"
 
@@ -317,9 +320,7 @@ tests:
       - alertname: JobOverdue
         eval_time: 5m
         exp_alerts:
-          - exp_labels:
-              instance: a
-              name: scrub
+          - exp_labels: {severity: warning, instance: a, name: scrub}
             exp_annotations:
               summary: "the job scrub of a is overdue; see vltava doctor"
 
@@ -336,7 +337,8 @@ tests:
       - alertname: RemoteSegmentsNearLimit
         eval_time: 1m
         exp_alerts:
-          - exp_annotations:
+          - exp_labels: {severity: warning}
+            exp_annotations:
               summary: "uploads will fail at the limit of remote segments; raise the upload interval or shorten retention"
 
   - name: set-aside data alerts only if it stays the last copy
@@ -350,7 +352,7 @@ tests:
       - alertname: SetAsideLastCopy
         eval_time: 5m
         exp_alerts:
-          - exp_labels: {instance: a, log_dir: /data, reason: diverged}
+          - exp_labels: {severity: critical, instance: a, log_dir: /data, reason: diverged}
             exp_annotations:
               summary: "a has set aside what may be the last copy (diverged); run vltava set-aside list /data"
 
@@ -371,7 +373,7 @@ tests:
       - alertname: BalancerBlocked
         eval_time: 15m
         exp_alerts:
-          - exp_labels: {reason: repair, lasting: "true"}
+          - exp_labels: {severity: warning, reason: repair, lasting: "true"}
             exp_annotations:
               summary: "the balancer lacks brokers or disk space (repair); see vltava balancer status"
       - alertname: BalancerBlocked
@@ -388,5 +390,6 @@ tests:
       - alertname: BalancerPaused
         eval_time: 6h
         exp_alerts:
-          - exp_annotations:
+          - exp_labels: {severity: warning}
+            exp_annotations:
               summary: "the balancer is paused, so it replaces no lost replica; run vltava balancer resume"

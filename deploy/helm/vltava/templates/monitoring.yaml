@@ -44,7 +44,7 @@ spec:
 {{- end }}
 {{- /* A pod that is pending or deleted is no target, so BrokerDown does not see it. */}}
 {{- $fewer := printf "(count(up{%s}) or vector(0)) < %d" $matchers (int .Values.replicas) }}
-{{- $missing := dict "alert" "BrokersMissing" "expr" $fewer "for" "5m" "labels" $scope "annotations" (dict "summary" "only {{ $value }} brokers have a running pod") }}
+{{- $missing := dict "alert" "BrokersMissing" "expr" $fewer "for" "5m" "labels" (merge (dict "severity" "warning") $scope) "annotations" (dict "summary" "only {{ $value }} brokers have a running pod") }}
 {{- $_ := set (last $groups) "rules" (append (last $groups).rules $missing) }}
 ---
 apiVersion: monitoring.coreos.com/v1
