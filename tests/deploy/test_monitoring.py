@@ -176,7 +176,7 @@ def fill(bootstrap: str) -> float:
     return written
 
 
-def test_a_cluster_is_watched(cluster, prometheus):
+def test_a_cluster_is_watched(cluster, prometheus, tmp_path):
     written = fill(cluster.bootstrap)
     wait_for("all brokers to be scraped", lambda: prometheus.value("sum(up)") == 3, timeout=30)
 
@@ -201,6 +201,8 @@ def test_a_cluster_is_watched(cluster, prometheus):
     assert prometheus.value("max(vltava_live_brokers)") == 3
     assert prometheus.value("sum(vltava_active_controller)") == 1
     assert prometheus.value("sum(vltava_under_min_isr_partitions)") == 0
+    disk = shutil.disk_usage(tmp_path)
+    assert disk.free / 2 < prometheus.value("min(vltava_log_dir_usable_bytes)") <= disk.total
     wait_for("alerts to calm down", lambda: not prometheus.alerts(), timeout=30)
 
     # One broker less: partitions have nobody to spare.

@@ -395,7 +395,7 @@ fn log_directories(out: &mut Out<'_, '_>, directories: &[LogDirStatus]) -> fmt::
         (of(&d.path), i64::from(d.online))
     })?;
     out.family("vltava_log_dir_usable_bytes", "Usable free space on a log directory's file system", directories, |d| {
-        (of(&d.path), d.usable_bytes.and_then(|bytes| bytes.try_into().ok()).unwrap_or(-1))
+        (of(&d.path), d.usable_bytes.map_or(-1, u64::cast_signed))
     })
 }
 

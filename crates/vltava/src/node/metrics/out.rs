@@ -10,6 +10,13 @@ use prometheus_client::metrics::gauge::ConstGauge;
 /// Writes one metric at a time.
 pub(super) struct Out<'a, 'b>(pub &'a mut DescriptorEncoder<'b>);
 
+/// Excludes `i32`, which the compiler would otherwise choose for an integer whose type nothing states.
+pub(super) trait GaugeValue {}
+
+impl GaugeValue for i64 {}
+impl GaugeValue for u64 {}
+impl GaugeValue for f64 {}
+
 impl Out<'_, '_> {
     pub fn gauge(&mut self, name: &str, help: &str, value: u64) -> fmt::Result {
         self.gauge_signed(name, help, i64::try_from(value).unwrap_or(i64::MAX))
@@ -19,7 +26,7 @@ impl Out<'_, '_> {
         self.gauge_of(name, help, value)
     }
 
-    pub fn gauge_of<N>(&mut self, name: &str, help: &str, value: N) -> fmt::Result
+    pub fn gauge_of<N: GaugeValue>(&mut self, name: &str, help: &str, value: N) -> fmt::Result
     where
         ConstGauge<N>: EncodeMetric,
     {
@@ -35,7 +42,7 @@ impl Out<'_, '_> {
         counter.encode(self.0.encode_descriptor(name, help, None, counter.metric_type())?)
     }
 
-    pub fn family<'t, T, L: EncodeLabelSet, N>(
+    pub fn family<'t, T, L: EncodeLabelSet, N: GaugeValue>(
         &mut self,
         name: &str,
         help: &str,
