@@ -193,7 +193,8 @@ def test_the_packaged_chart_has_every_alert_for_its_own_cluster(tmp_path):
     rules, originals = ([rule for group in one["groups"] for rule in group["rules"]] for one in (spec, source))
     scope = 'namespace="default",service="vltava-headless"'
     assert {rule["labels"].get("severity") for rule in rules} == {"critical", "warning"}
-    missing = rules.pop()
+    none, missing = rules.pop(), rules.pop()
+    assert (none["expr"], none["labels"]["severity"]) == (f"absent(up{{{scope}}})", "critical")
     assert (missing["alert"], missing["expr"]) == ("BrokersMissing", f"(count(up{{{scope}}}) or vector(0)) < 3")
     for rule, original in zip(rules, originals, strict=True):
         assert rule["expr"].replace(f"{{{scope}}}", "").replace(f"{scope},", "") == original["expr"]

@@ -294,6 +294,28 @@ tests:
       - alertname: RemoteHistoryShared
         eval_time: 1m
 
+  - name: an expiring certificate becomes critical three days before
+    interval: 1m
+    input_series:
+      - series: vltava_tls_certificate_expiry_timestamp_seconds{instance="a", listener="SSL", store="keystore", subject="CN=a"}
+        values: 259200x1
+    alert_rule_test:
+      - alertname: CertificateExpiring
+        eval_time: 0m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, listener: SSL, store: keystore, subject: CN=a}
+            exp_annotations:
+              summary: "the certificate CN=a of listener SSL on a expires in 3d 0h 0m 0s"
+      - alertname: CertificateExpiring
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, listener: SSL, store: keystore, subject: CN=a}
+            exp_annotations:
+              summary: "the certificate CN=a of listener SSL on a expires in 2d 23h 59m 0s"
+          - exp_labels: {severity: critical, instance: a, listener: SSL, store: keystore, subject: CN=a}
+            exp_annotations:
+              summary: "the certificate CN=a of listener SSL on a expires in 2d 23h 59m 0s"
+
   - name: a wrong clock is reported
     interval: 1m
     input_series:

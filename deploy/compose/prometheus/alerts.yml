@@ -100,6 +100,12 @@ groups:
         annotations:
           summary: "the certificate {{ $labels.subject }} of listener {{ $labels.listener }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
 
+      - alert: CertificateExpiring
+        expr: vltava_tls_certificate_expiry_timestamp_seconds{store="keystore"} - time() < 3 * 86400
+        labels: {severity: critical}
+        annotations:
+          summary: "the certificate {{ $labels.subject }} of listener {{ $labels.listener }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+
       - alert: GroupLate
         # Brokers of older releases have only the series for partitions.
         expr: max by (group, topic) (vltava_group_topic_lag_seconds or vltava_group_lag_seconds) > 300

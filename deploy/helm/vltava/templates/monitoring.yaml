@@ -45,7 +45,8 @@ spec:
 {{- /* A pod that is pending or deleted is no target, so BrokerDown does not see it. */}}
 {{- $fewer := printf "(count(up{%s}) or vector(0)) < %d" $matchers (int .Values.replicas) }}
 {{- $missing := dict "alert" "BrokersMissing" "expr" $fewer "for" "5m" "labels" (merge (dict "severity" "warning") $scope) "annotations" (dict "summary" "only {{ $value }} brokers have a running pod") }}
-{{- $_ := set (last $groups) "rules" (append (last $groups).rules $missing) }}
+{{- $none := dict "alert" "AllBrokersMissing" "expr" (printf "absent(up{%s})" $matchers) "for" "5m" "labels" (merge (dict "severity" "critical") $scope) "annotations" (dict "summary" "no broker has a running pod") }}
+{{- $_ := set (last $groups) "rules" (concat (last $groups).rules (list $missing $none)) }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
