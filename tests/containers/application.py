@@ -15,7 +15,7 @@ T = TypeVar("T")
 
 
 def retry(attempt: Callable[[], T]) -> T:
-    """Repeats a request until it gives a result. A cluster that has just started may have no coordinator yet."""
+    """Repeats a request until it gives a result. A cluster that has just started may lack brokers or a coordinator."""
     while True:
         try:
             if result := attempt():
@@ -25,11 +25,15 @@ def retry(attempt: Callable[[], T]) -> T:
         time.sleep(0.5)
 
 
+def has_topic(admin: AdminClient) -> bool:
+    return "orders" in retry(lambda: admin.list_topics(timeout=TIMEOUT_S)).topics
+
+
 def write(settings: dict[str, object], admin: AdminClient, brokers: int) -> None:
     """Appends ten records to each partition. With the first ones, it creates the topic and commits offsets."""
-    is_new = "orders" not in admin.list_topics(timeout=TIMEOUT_S).topics
-    if is_new:
-        admin.create_topics([NewTopic("orders", len(PARTITIONS), brokers)])["orders"].result()
+    is_new = not has_topic(admin)
+    topic = NewTopic("orders", len(PARTITIONS), brokers)
+    retry(lambda: has_topic(admin) or admin.create_topics([topic])["orders"].result() is None)
     producer, errors = Producer(settings | {"enable.idempotence": True}), []
     for partition in PARTITIONS:
         for _ in range(10):
