@@ -1,0 +1,65 @@
+"""librdkafka fetches an assignment's offsets only once, unless the error is one that it retries."""
+
+import time
+from contextlib import closing
+
+import pytest
+from confluent_kafka import Consumer, TopicPartition
+
+from harness import wire
+from harness.commands import vltava
+from harness.history import EAGER
+from harness.processes import wait_for
+from harness.topics import create_topic, produce
+
+TOPIC, GROUP, COMMITTED = "orders", "billing", 3
+
+
+def has_offsets(broker):
+    with broker.connect() as connection:
+        return bool(wire.committed_offsets(connection, GROUP))
+
+
+@pytest.fixture
+def coordinator(cluster):
+    create_topic(cluster, TOPIC)
+    produce(cluster, TOPIC, ({"value": "order"} for _ in range(5)))
+    vltava(cluster, "groups", "reset", GROUP, "--topic", TOPIC, "--to", COMMITTED, "--execute")
+    return wait_for("the coordinator", lambda: next(filter(has_offsets, cluster.brokers), None))
+
+
+@pytest.fixture
+def consumer(coordinator):
+    settings = {"bootstrap.servers": coordinator.address, "group.id": GROUP, "enable.auto.commit": False, **EAGER}
+    with closing(Consumer(settings)) as consumer:
+        assert consumer.committed([TopicPartition(TOPIC, 0)], 60)[0].offset == COMMITTED
+        yield consumer
+
+
+def assert_reads_from_the_commit(consumer):
+    first = consumer.poll(60)
+    assert first is not None
+    assert (first.error(), first.offset()) == (None, COMMITTED)
+
+
+def test_a_consumer_that_starts_without_a_majority_reads_when_it_is_back(cluster, coordinator, consumer):
+    for broker in cluster.others(coordinator):
+        broker.kill()
+    wait_for("the lost quorum", lambda: coordinator.metric("vltava_quorum_lost") and not has_offsets(coordinator))
+    consumer.assign([TopicPartition(TOPIC, 0)])
+    early = consumer.poll(1)
+    assert early is None, early.error()
+    for broker in cluster.others(coordinator):
+        broker.start()
+    assert_reads_from_the_commit(consumer)
+
+
+def test_a_consumer_that_starts_during_a_pause_reads_after_it(cluster, coordinator, consumer):
+    for broker in cluster.brokers:
+        broker.pause()
+    consumer.assign([TopicPartition(TOPIC, 0)])
+    # Longer than the brokers' session.
+    time.sleep(3)
+    for broker in (coordinator, *cluster.others(coordinator)):
+        broker.resume()
+    assert_reads_from_the_commit(consumer)
