@@ -173,10 +173,8 @@ class Member(Worker):
                 value = unpadded(message.value().decode(errors="replace"))
                 self.history.note(
                     Read(self.name, self.generation, message.partition(), message.offset(), value, time.time()))
-            elif message is not None and message.error().code() == KafkaError.NOT_COORDINATOR:
-                # The coordinator moved while librdkafka fetched the assignment's offsets, which it never does again.
-                print(f"{time.strftime('%H:%M:%S')}  {self.name} repeats its assignment: {message.error()}", flush=True)
-                self.consumer.assign(self.consumer.assignment())
+            elif message is not None:
+                print(f"{time.strftime('%H:%M:%S')}  {self.name}: {message.error()}", flush=True)
             if time.monotonic() > committed_at + 1:
                 self._commit()
                 committed_at = time.monotonic()

@@ -1,13 +1,8 @@
 //! OffsetFetch: returns a group's committed offsets. From version 8 on, a request may name several groups.
-//!
-//! After NOT_COORDINATOR, librdkafka neither repeats the request nor reads the assigned partitions. A coordinator that is
-//! only unconfirmed therefore returns COORDINATOR_LOAD_IN_PROGRESS, unless it has probably been replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::time::{Instant, sleep};
 use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_metadata::ClusterImage;
 use vltava_protocol::make;
@@ -19,25 +14,17 @@ use vltava_protocol::messages::offset_fetch_response::{
 use vltava_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse, StrBytes, WireId};
 use vltava_types::{ErrorCode, LeaderEpoch, TopicId};
 
-use super::heartbeat::unless_replaced;
 use super::request::access::{Access, AccessContext};
-use super::request::routing::presumed_fenced;
+use super::request::routing::is_cut_off;
+use crate::Broker;
 
 /// The most groups of a request that are fetched concurrently.
 const MAX_CONCURRENT_GROUPS: usize = 64;
-
-/// How long a request waits on a broker that seems to be cut off. After a pause, it seems so until it hears from another.
-const CONTACT_TIMEOUT: Duration = Duration::from_millis(500);
-const CONTACT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub const ACCESS: Access<OffsetFetchRequest> =
     Access::per_resource(&[(Operation::Describe, ResourceType::Group), (Operation::Describe, ResourceType::Topic)]);
 
 pub async fn handle(context: &AccessContext<'_>, request: OffsetFetchRequest) -> OffsetFetchResponse {
-    let deadline = Instant::now() + CONTACT_TIMEOUT;
-    while presumed_fenced(context.broker, &context.image).is_some() && Instant::now() < deadline {
-        sleep(CONTACT_POLL_INTERVAL).await;
-    }
     let require_stable = request.require_stable;
     if context.version >= 8 {
         return make!(OffsetFetchResponse { groups: fetch_all(context, request.groups, require_stable).await });
@@ -124,13 +111,11 @@ async fn fetch(
     let groups = &context.broker.groups;
     let outcome =
         if require_stable { groups.stable_offset_fetch(request).await } else { groups.offset_fetch(request).await };
-    let outcome = match outcome {
-        Err(ErrorCode::NotCoordinator) if groups.has_shard_of(&asked.group_id) => {
-            unless_replaced(context, &asked.group_id, Err(ErrorCode::CoordinatorLoadInProgress))
-        }
-        outcome => outcome,
-    };
     match outcome {
+        // After NOT_COORDINATOR, librdkafka neither repeats the request nor reads its assigned partitions.
+        Err(ErrorCode::NotCoordinator) if awaits_confirmation(context.broker, &asked.group_id) => {
+            group_error(context.version, &asked, ErrorCode::CoordinatorLoadInProgress)
+        }
         Err(error) => group_error(context.version, &asked, error),
         Ok(mut group) => {
             for partition in group.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
@@ -154,6 +139,11 @@ async fn fetch(
             group
         }
     }
+}
+
+/// Whether an unconfirmed coordinator will soon either serve again or learn of its replacement.
+fn awaits_confirmation(broker: &Broker, group_id: &str) -> bool {
+    broker.groups.has_shard_of(group_id) && !broker.replicas.is_known_fenced() && !is_cut_off(broker)
 }
 
 /// Removes repeated partitions, because the coordinator would copy the offset metadata for each repeat. Returns the

@@ -19,7 +19,7 @@ use vltava_protocol::versions::ApiKey;
 use vltava_types::MetadataOffset;
 
 use crate::Broker;
-use crate::api::request::routing::presumed_fenced;
+use crate::api::request::routing::{is_cut_off, isolated_for, presumed_fenced};
 
 /// How long after its session expires an isolated broker rejects new connections.
 const REFUSAL_PERIOD: Duration = Duration::from_secs(10);
@@ -72,8 +72,7 @@ impl Discovery {
         }
         // After a stale response a client backs off; franz-go does so for five seconds.
         broker.replicas.wait_for_first_probes().await;
-        let is_cut_off = || isolated_for(broker).or_else(|| broker.replicas.split_for()).is_some();
-        mem::take(may_ask) || !(is_cut_off() || self.repeats_outdated_answer(broker))
+        mem::take(may_ask) || !(is_cut_off(broker) || self.repeats_outdated_answer(broker))
     }
 
     fn repeats_outdated_answer(&mut self, broker: &Broker) -> bool {
@@ -82,8 +81,4 @@ impl Discovery {
         self.outdated.take_if(|(offset, _)| !is_outdated || *offset != image.offset);
         is_outdated && MAX_IMAGE_DELAY <= self.outdated.get_or_insert((image.offset, Instant::now())).1.elapsed()
     }
-}
-
-fn isolated_for(broker: &Broker) -> Option<Duration> {
-    broker.replicas.isolated_for().filter(|_| presumed_fenced(broker, &broker.image()).is_some())
 }
