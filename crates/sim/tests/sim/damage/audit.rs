@@ -102,7 +102,9 @@ pub fn check_ready(cluster: &Cluster) -> Result<(), String> {
 }
 
 /// Succeeds if all brokers have the same metadata, and the replicas of each partition the same records.
-pub fn check_equal(cluster: &Cluster, world: &World) -> Result<(), String> {
+///
+/// In the `continued` partitions, the victim's older log may have restored deleted records, which followers need not copy.
+pub fn check_equal(cluster: &Cluster, world: &World, continued: &BTreeSet<(&'static str, i32)>) -> Result<(), String> {
     check_ready(cluster)?;
     let views = BROKERS.map(|broker| cluster.view(broker).unwrap());
     if views.iter().any(|view| view.image() != views[0].image()) {
@@ -115,6 +117,11 @@ pub fn check_equal(cluster: &Cluster, world: &World) -> Result<(), String> {
             let mut log = read_replica(&partition).map_err(|error| format!("{name} on broker {broker}: {error}"))?;
             let half_deleted = world.half_deleted.borrow().get(&name).cloned().unwrap_or_default();
             log.retain(|record| !half_deleted.contains(&record.offset));
+            if let Some(id) = continued.iter().find(|(topic, index)| format!("{topic}-{index}") == name) {
+                let (records, last_deleted) = (world.records.borrow(), world.emptied.borrow().get(id).copied());
+                let is_new = |offset| records.iter().any(|new| new.partition == *id && new.offset == offset);
+                log.retain(|record| last_deleted < Some(record.offset) || is_new(record.offset));
+            }
             if is_compacted(&name) {
                 // Each replica compacts at its own time.
                 log = BTreeMap::from_iter(log.into_iter().map(|record| (record.key.clone(), record)))

@@ -74,7 +74,7 @@ pub fn run(case: Case) -> Outcome {
     let served = run.wait_for("the clients do not finish", |_| served.take().ok_or_else(String::new));
     run.audit(&served);
     read_replicas(run.cluster.view(victim).unwrap().broker().unwrap());
-    run.wait_for("the replicas differ", |run| check_equal(&run.cluster, &run.world));
+    run.wait_for("the replicas differ", |run| check_equal(&run.cluster, &run.world, &run.continued));
     run.outcome
 }
 
