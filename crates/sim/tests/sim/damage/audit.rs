@@ -117,10 +117,8 @@ pub fn check_equal(cluster: &Cluster, world: &World, continued: &BTreeSet<(&'sta
             let mut log = read_replica(&partition).map_err(|error| format!("{name} on broker {broker}: {error}"))?;
             let half_deleted = world.half_deleted.borrow().get(&name).cloned().unwrap_or_default();
             log.retain(|record| !half_deleted.contains(&record.offset));
-            if let Some(id) = continued.iter().find(|(topic, index)| format!("{topic}-{index}") == name) {
-                let (records, last_deleted) = (world.records.borrow(), world.emptied.borrow().get(id).copied());
-                let is_new = |offset| records.iter().any(|new| new.partition == *id && new.offset == offset);
-                log.retain(|record| last_deleted < Some(record.offset) || is_new(record.offset));
+            if continued.iter().any(|(topic, index)| format!("{topic}-{index}") == name) {
+                log.retain(|record| record.value.as_ref().is_none_or(|value| !world.deleted.borrow().contains(value)));
             }
             if is_compacted(&name) {
                 // Each replica compacts at its own time.

@@ -61,6 +61,8 @@ pub struct World {
     pub is_emptying: Cell<bool>,
     /// The last offset of each partition that was acknowledged and may have been deleted.
     pub emptied: RefCell<BTreeMap<(&'static str, i32), Offset>>,
+    /// The values of the records whose deletion was requested.
+    pub deleted: RefCell<BTreeSet<Bytes>>,
     /// The records of deletions that have failed since the last one succeeded. Only some replicas may have deleted them.
     pub half_deleted: RefCell<BTreeMap<String, Range<Offset>>>,
     /// Topics for the clients to create.
@@ -132,6 +134,7 @@ async fn produce(world: Rc<World>, topic: Topic, index: i32) {
             };
             if let Some(admin) = deleter.as_mut().filter(|_| world.is_emptying.get()) {
                 world.emptied.borrow_mut().insert(partition, offset);
+                world.deleted.borrow_mut().insert(value);
                 admin.restart_time_limit();
                 let (name, end) = (format!("{}-{index}", topic.name), offset.plus(1));
                 let outcomes = admin.delete_records(&[((topic.name.to_owned(), index), end.value())].into()).await;
