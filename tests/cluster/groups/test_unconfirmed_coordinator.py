@@ -4,7 +4,7 @@ import time
 from contextlib import closing
 
 import pytest
-from confluent_kafka import Consumer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, TopicPartition
 
 from harness import wire
 from harness.commands import vltava
@@ -13,6 +13,7 @@ from harness.processes import wait_for
 from harness.topics import create_topic, produce
 
 TOPIC, GROUP, COMMITTED = "orders", "billing", 3
+OFFSETS = "__consumer_offsets"
 
 
 def has_offsets(broker):
@@ -63,3 +64,23 @@ def test_a_consumer_that_starts_during_a_pause_reads_after_it(cluster, coordinat
     for broker in (coordinator, *cluster.others(coordinator)):
         broker.resume()
     assert_reads_from_the_commit(consumer)
+
+
+def test_a_consumer_whose_coordinator_has_moved_reads_when_it_assigns_again(cluster, coordinator, consumer):
+    replicas = [broker.node_id for broker in (*cluster.others(coordinator), coordinator)]
+    with coordinator.connect() as connection:
+        for index in cluster.topic(OFFSETS):
+            wire.reassign(connection, OFFSETS, index, replicas)
+            wire.elect_preferred(connection, OFFSETS, index)
+    wait_for("the new coordinator", lambda: has_offsets(cluster.broker(replicas[0])) and not has_offsets(coordinator))
+    errors = []
+
+    def first_record():
+        consumer.assign([TopicPartition(TOPIC, 0)])
+        first = consumer.poll(60)
+        if not first.error():
+            return [first.offset()]
+        errors.append(first.error())
+
+    assert wait_for("a record", first_record) == [COMMITTED]
+    assert {error.code() for error in errors} == {KafkaError.NOT_COORDINATOR}
