@@ -66,6 +66,26 @@ def test_a_consumer_that_starts_during_a_pause_reads_after_it(cluster, coordinat
     assert_reads_from_the_commit(consumer)
 
 
+def test_a_coordinator_that_may_be_replaced_disconnects_its_consumers(cluster, coordinator, consumer):
+    """Java's client would otherwise stay with it. Paused brokers accept connections, as a proxy with a dead link does."""
+    def disconnects():
+        with coordinator.connect() as connection:
+            try:
+                wire.committed_offsets(connection, GROUP)
+            except wire.ConnectionClosed:
+                return True
+
+    for broker in cluster.others(coordinator):
+        broker.pause()
+    wait_for("a closed connection", disconnects)
+    consumer.assign([TopicPartition(TOPIC, 0)])
+    early = consumer.poll(1)
+    assert early is None, early.error()
+    for broker in cluster.others(coordinator):
+        broker.resume()
+    assert_reads_from_the_commit(consumer)
+
+
 def test_a_consumer_whose_coordinator_has_moved_reads_when_it_assigns_again(cluster, coordinator, consumer):
     replicas = [broker.node_id for broker in (*cluster.others(coordinator), coordinator)]
     with coordinator.connect() as connection:

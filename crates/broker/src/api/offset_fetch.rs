@@ -15,7 +15,6 @@ use vltava_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse, StrByte
 use vltava_types::{ErrorCode, LeaderEpoch, TopicId};
 
 use super::request::access::{Access, AccessContext};
-use super::request::routing::is_cut_off;
 use crate::Broker;
 
 /// The most groups of a request that are fetched concurrently.
@@ -141,9 +140,10 @@ async fn fetch(
     }
 }
 
-/// Whether an unconfirmed coordinator will soon either serve again or learn of its replacement.
+/// Whether the client should ask this unconfirmed coordinator again. If the broker is presumed fenced by then, it closes
+/// the connection. It does not in a split, because its other shards may be confirmed.
 fn awaits_confirmation(broker: &Broker, group_id: &str) -> bool {
-    broker.groups.has_shard_of(group_id) && !broker.replicas.is_known_fenced() && !is_cut_off(broker)
+    broker.groups.has_shard_of(group_id) && broker.replicas.split_for().is_none()
 }
 
 /// Removes repeated partitions, because the coordinator would copy the offset metadata for each repeat. Returns the

@@ -48,16 +48,6 @@ pub fn presumed_fenced(broker: &Broker, image: &ClusterImage) -> Option<BrokerId
     (broker.replicas.may_be_replaced() && image.is_live(own_id) && has_others()).then_some(own_id)
 }
 
-/// How long ago the session expired, if this broker is probably fenced and cannot reach another node.
-pub fn isolated_for(broker: &Broker) -> Option<Duration> {
-    broker.replicas.isolated_for().filter(|_| presumed_fenced(broker, &broker.image()).is_some())
-}
-
-/// Whether unreachable nodes may have held elections that this broker cannot learn of.
-pub fn is_cut_off(broker: &Broker) -> bool {
-    isolated_for(broker).or_else(|| broker.replicas.split_for()).is_some()
-}
-
 /// `image`, or a later one if the response `names` a broker that has probably just died. A client that is sent to that
 /// broker asks again only after its backoff, which is much longer than the election.
 pub async fn image_after_failover(

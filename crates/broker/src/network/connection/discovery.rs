@@ -10,6 +10,9 @@
 //!
 //! A broker that reaches the controller but cannot be reached by it learns from heartbeats that it is fenced, and receives
 //! no more metadata. It closes a connection that repeats either request, so that the client asks another broker.
+//!
+//! A broker that is presumed fenced also closes a connection that sends OffsetFetch. No error code makes both librdkafka
+//! repeat that request and Java's client look for the coordinator again.
 
 use std::mem;
 use std::time::Duration;
@@ -19,7 +22,7 @@ use vltava_protocol::versions::ApiKey;
 use vltava_types::MetadataOffset;
 
 use crate::Broker;
-use crate::api::request::routing::{is_cut_off, isolated_for, presumed_fenced};
+use crate::api::request::routing::presumed_fenced;
 
 /// How long after its session expires an isolated broker rejects new connections.
 const REFUSAL_PERIOD: Duration = Duration::from_secs(10);
@@ -63,6 +66,7 @@ impl Discovery {
             _ if self.is_refused => return false,
             ApiKey::Metadata => &mut self.may_ask_metadata,
             ApiKey::FindCoordinator => &mut self.may_ask_coordinator,
+            ApiKey::OffsetFetch => return presumed_fenced(broker, &broker.image()).is_none(),
             _ => return true,
         };
         let is_sudden =
@@ -72,7 +76,8 @@ impl Discovery {
         }
         // After a stale response a client backs off; franz-go does so for five seconds.
         broker.replicas.wait_for_first_probes().await;
-        mem::take(may_ask) || !(is_cut_off(broker) || self.repeats_outdated_answer(broker))
+        let is_cut_off = || isolated_for(broker).or_else(|| broker.replicas.split_for()).is_some();
+        mem::take(may_ask) || !(is_cut_off() || self.repeats_outdated_answer(broker))
     }
 
     fn repeats_outdated_answer(&mut self, broker: &Broker) -> bool {
@@ -81,4 +86,8 @@ impl Discovery {
         self.outdated.take_if(|(offset, _)| !is_outdated || *offset != image.offset);
         is_outdated && MAX_IMAGE_DELAY <= self.outdated.get_or_insert((image.offset, Instant::now())).1.elapsed()
     }
+}
+
+fn isolated_for(broker: &Broker) -> Option<Duration> {
+    broker.replicas.isolated_for().filter(|_| presumed_fenced(broker, &broker.image()).is_some())
 }
