@@ -103,12 +103,19 @@ pub fn check_ready(cluster: &Cluster) -> Result<(), String> {
 
 /// Succeeds if all brokers have the same metadata, and the replicas of each partition the same records.
 ///
-/// In the `continued` partitions, the victim's older log may have restored deleted records, which followers need not copy.
-pub fn check_equal(cluster: &Cluster, world: &World, continued: &BTreeSet<(&'static str, i32)>) -> Result<(), String> {
+/// In the `rolled_back` partitions, the victim's log may have restored deleted records, which the others need not copy.
+pub fn check_equal(cluster: &Cluster, world: &World, victim: i32, rolled_back: &[String]) -> Result<(), String> {
     check_ready(cluster)?;
     let views = BROKERS.map(|broker| cluster.view(broker).unwrap());
     if views.iter().any(|view| view.image() != views[0].image()) {
         return Err("the metadata differs".to_owned());
+    }
+    let mut restored = BTreeSet::new();
+    for partition in cluster.view(victim).unwrap().broker().unwrap().replicas.partitions() {
+        if rolled_back.contains(&partition.name().to_string()) {
+            let values = read_replica(&partition).unwrap_or_default().into_iter().filter_map(|record| record.value);
+            restored.extend(values.filter(|value| world.deleted.borrow().contains(value)));
+        }
     }
     let mut logs = BTreeMap::new();
     for (broker, view) in BROKERS.iter().zip(&views) {
@@ -117,9 +124,7 @@ pub fn check_equal(cluster: &Cluster, world: &World, continued: &BTreeSet<(&'sta
             let mut log = read_replica(&partition).map_err(|error| format!("{name} on broker {broker}: {error}"))?;
             let half_deleted = world.half_deleted.borrow().get(&name).cloned().unwrap_or_default();
             log.retain(|record| !half_deleted.contains(&record.offset));
-            if continued.iter().any(|(topic, index)| format!("{topic}-{index}") == name) {
-                log.retain(|record| record.value.as_ref().is_none_or(|value| !world.deleted.borrow().contains(value)));
-            }
+            log.retain(|record| record.value.as_ref().is_none_or(|value| !restored.contains(value)));
             if is_compacted(&name) {
                 // Each replica compacts at its own time.
                 log = BTreeMap::from_iter(log.into_iter().map(|record| (record.key.clone(), record)))

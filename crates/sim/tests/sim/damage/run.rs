@@ -74,7 +74,9 @@ pub fn run(case: Case) -> Outcome {
     let served = run.wait_for("the clients do not finish", |_| served.take().ok_or_else(String::new));
     run.audit(&served);
     read_replicas(run.cluster.view(victim).unwrap().broker().unwrap());
-    run.wait_for("the replicas differ", |run| check_equal(&run.cluster, &run.world, &run.continued));
+    let rolled_back = run.continued.iter().filter(|_| matches!(case.damage, Damage::EarlierRun | Damage::SameRun));
+    let rolled_back = Vec::from_iter(rolled_back.map(|(topic, index)| format!("{topic}-{index}")));
+    run.wait_for("the replicas differ", |run| check_equal(&run.cluster, &run.world, victim, &rolled_back));
     run.outcome
 }
 
