@@ -7,6 +7,7 @@
 #![allow(clippy::unwrap_used, reason = "the model has one partition, and all its brokers are registered")]
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use vltava_metadata::controller::{
     AlterPartition, AlterPartitions, Controller, ControllerConfig, ControllerRequest, Heartbeat, LogEnd, LogEvidence,
@@ -24,6 +25,9 @@ use vltava_types::{BrokerEpoch, BrokerId, DirectoryId, LeaderEpoch, Offset, Topi
 use super::world::{World, registration};
 
 const MINUTE_MS: i64 = 60_000;
+
+/// Beyond this many waiting states, of about 6 KB each, the search goes depth-first.
+const MAX_BREADTH: usize = 100_000;
 
 #[derive(Clone, Copy, Debug)]
 struct Setup {
@@ -235,9 +239,7 @@ impl State {
         }
         next.check_leader(now_ms == MINUTE_MS)?;
         next.check_replacement_is_quiet()?;
-        if let Some(leader) = next.running_leader() {
-            next.committers = next.isr_that_may_commit(leader, &next.image).unwrap_or(next.committers);
-        }
+        next.update_committers();
         Ok(next)
     }
 
@@ -414,9 +416,11 @@ impl State {
         actions.iter().any(|action| matches!(action, LeaderAction::AdvanceHighWatermark(_)))
     }
 
-    fn isr_that_may_commit(&self, index: usize, image: &ClusterImage) -> Option<Vec<BrokerId>> {
-        let isr = &image.partition(self.id.topic_id, self.id.partition).unwrap().isr;
-        Self::commits(&self.lead(index, image, 1, isr)).then(|| isr.clone())
+    fn update_committers(&mut self) {
+        let isr = self.partition().isr.clone();
+        if self.running_leader().is_some_and(|leader| Self::commits(&self.lead(leader, &self.image, 1, &isr))) {
+            self.committers = isr;
+        }
     }
 
     /// As a broker derives it from its image.
@@ -546,6 +550,8 @@ impl State {
         }];
         let request = AlterPartitions { broker_id: broker_id(leader), broker_epoch: self.epoch_of(leader), partitions };
         self.call(controller, &ControllerRequest::AlterPartitions(request), 0);
+        // The leader may commit at once, although a follower's refusal may end its epoch in the same step.
+        self.update_committers();
         for index in self.partition().isr.clone().into_iter().map(|id| id.0 as usize - 1) {
             if self.is_connected(index) {
                 (self.brokers[index].disk.is_marked_incomplete, self.brokers[index].disk.is_original) = (false, true);
@@ -643,8 +649,8 @@ impl State {
         Ok(())
     }
 
-    /// Everything that later steps depend on. Broker epochs and partition epochs are only compared for equality.
-    fn key(&self) -> String {
+    /// A hash of everything that later steps depend on. Broker epochs and partition epochs are only compared for equality.
+    fn key(&self) -> u64 {
         let describe = |image: &ClusterImage| {
             let partition = image.partition(self.id.topic_id, self.id.partition).unwrap();
             let sorted = |ids: &[BrokerId]| ids.iter().map(|id| 1 << id.0).sum::<u8>();
@@ -667,7 +673,8 @@ impl State {
         let progress = (&self.committed, &self.committers, self.damaged, self.faults, self.writes);
         let progress = (progress, self.unreported_sole_copy);
         let election = self.image.elections.get(&self.id);
-        format!("{:?}", (describe(&self.image), election, Vec::from_iter(brokers), progress))
+        let text = format!("{:?}", (describe(&self.image), election, Vec::from_iter(brokers), progress));
+        BuildHasherDefault::<DefaultHasher>::new().hash_one(text)
     }
 }
 
@@ -680,12 +687,12 @@ struct Coverage {
     losses: usize,
 }
 
-/// Fails with the shortest path to a violation.
+/// Fails with the path to a violation, which is the shortest if the search has stayed within [`MAX_BREADTH`].
 fn explore(setup: Setup) -> Result<Coverage, String> {
     let mut coverage = Coverage::default();
     let mut queue = VecDeque::from([State::new(setup)]);
     let mut seen = HashSet::from([queue[0].key()]);
-    while let Some(state) = queue.pop_front() {
+    while let Some(state) = if queue.len() < MAX_BREADTH { queue.pop_front() } else { queue.pop_back() } {
         for step in state.steps() {
             let explain = |violation| format!("{violation}: {setup:?}, after {:?} and {step:?}", state.steps);
             let next = state.after(step).map_err(explain)?;
