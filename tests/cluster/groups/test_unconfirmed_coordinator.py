@@ -1,7 +1,7 @@
-"""librdkafka fetches an assignment's offsets only once, unless the error is one that it retries."""
+"""librdkafka fetches an assignment's offsets only once, unless it retries the error or the connection closes."""
 
 import time
-from contextlib import closing
+from contextlib import closing, suppress
 
 import pytest
 from confluent_kafka import Consumer, KafkaError, TopicPartition
@@ -9,7 +9,7 @@ from confluent_kafka import Consumer, KafkaError, TopicPartition
 from harness import wire
 from harness.commands import vltava
 from harness.history import EAGER
-from harness.processes import wait_for
+from harness.processes import Broker, wait_for
 from harness.topics import create_topic, produce
 
 TOPIC, GROUP, COMMITTED = "orders", "billing", 3
@@ -17,7 +17,8 @@ OFFSETS = "__consumer_offsets"
 
 
 def has_offsets(broker):
-    with broker.connect() as connection:
+    """None if the broker closes the connection."""
+    with broker.connect() as connection, suppress(wire.ConnectionClosed):
         return bool(wire.committed_offsets(connection, GROUP))
 
 
@@ -43,15 +44,17 @@ def assert_reads_from_the_commit(consumer):
     assert (first.error(), first.offset()) == (None, COMMITTED)
 
 
-def test_a_consumer_that_starts_without_a_majority_reads_when_it_is_back(cluster, coordinator, consumer):
+@pytest.mark.parametrize("stop, start", [(Broker.kill, Broker.start), (Broker.pause, Broker.resume)])
+def test_a_consumer_that_starts_without_a_majority_reads_when_it_is_back(cluster, coordinator, consumer, stop, start):
     for broker in cluster.others(coordinator):
-        broker.kill()
-    wait_for("the lost quorum", lambda: coordinator.metric("vltava_quorum_lost") and not has_offsets(coordinator))
+        stop(broker)
+    # After an error code that librdkafka retries, Java's client would not look for another coordinator.
+    wait_for("a closed connection", lambda: has_offsets(coordinator) is None)
     consumer.assign([TopicPartition(TOPIC, 0)])
     early = consumer.poll(1)
     assert early is None, early.error()
     for broker in cluster.others(coordinator):
-        broker.start()
+        start(broker)
     assert_reads_from_the_commit(consumer)
 
 
@@ -62,26 +65,6 @@ def test_a_consumer_that_starts_during_a_pause_reads_after_it(cluster, coordinat
     # Longer than the brokers' session.
     time.sleep(3)
     for broker in (coordinator, *cluster.others(coordinator)):
-        broker.resume()
-    assert_reads_from_the_commit(consumer)
-
-
-def test_a_coordinator_that_may_be_replaced_disconnects_its_consumers(cluster, coordinator, consumer):
-    """Java's client would otherwise stay with it. Paused brokers accept connections, as a proxy with a dead link does."""
-    def disconnects():
-        with coordinator.connect() as connection:
-            try:
-                wire.committed_offsets(connection, GROUP)
-            except wire.ConnectionClosed:
-                return True
-
-    for broker in cluster.others(coordinator):
-        broker.pause()
-    wait_for("a closed connection", disconnects)
-    consumer.assign([TopicPartition(TOPIC, 0)])
-    early = consumer.poll(1)
-    assert early is None, early.error()
-    for broker in cluster.others(coordinator):
         broker.resume()
     assert_reads_from_the_commit(consumer)
 

@@ -81,7 +81,7 @@ mod unregister_controller;
 mod update_features;
 mod write_txn_markers;
 
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
 use bytes::Bytes;
 use vltava_protocol::frame::{FrameError, Header, MeasuredBody};
@@ -117,19 +117,23 @@ macro_rules! handlers {
             header: &Header,
             body: &MeasuredBody,
         ) -> Result<Answer, Refusal> {
+            let (broker, mut refusal) = (context.broker, OnceLock::new());
             match header.api.code() {
                 $(key if key == vltava_protocol::messages::$request::API_KEY.value() => {
                     let request: vltava_protocol::messages::$request = body.decode()?;
-                    let context = &$module::ACCESS.context(context, header.api, caller);
+                    let context = &$module::ACCESS.context(context, header.api, caller).refusing_into(&refusal);
                     let handler = |request| $module::handle(context, request);
                     // Boxed, so that a connection's future is as large as its current request, not as the largest
                     // handler.
                     let mut response = Box::pin($module::ACCESS.serve(context, request, handler)).await;
+                    if let Some(refusal) = refusal.take() {
+                        return Err(refusal);
+                    }
                     response.set_throttle_time(caller.meter.throttle_time_ms());
                     let answer = respond_within(caller.budget, header, &response);
                     // With an exhausted budget this response is discarded, and the request is retried or rejected.
                     if !caller.budget.is_exhausted() {
-                        context.broker.counters.on_response(caller.meter.tally(), header.api, &response);
+                        broker.counters.on_response(caller.meter.tally(), header.api, &response);
                     }
                     answer
                 })*

@@ -14,8 +14,8 @@ use vltava_protocol::messages::offset_fetch_response::{
 use vltava_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse, StrBytes, WireId};
 use vltava_types::{ErrorCode, LeaderEpoch, TopicId};
 
+use super::Refusal;
 use super::request::access::{Access, AccessContext};
-use crate::Broker;
 
 /// The most groups of a request that are fetched concurrently.
 const MAX_CONCURRENT_GROUPS: usize = 64;
@@ -28,7 +28,7 @@ pub async fn handle(context: &AccessContext<'_>, request: OffsetFetchRequest) ->
     if context.version >= 8 {
         return make!(OffsetFetchResponse { groups: fetch_all(context, request.groups, require_stable).await });
     }
-    single_group(fetch(context, only_group(request), require_stable).await)
+    single_group(fetch(context, only_group(request), require_stable, true).await)
 }
 
 pub(super) fn deny(version: i16, request: OffsetFetchRequest, error: ErrorCode) -> OffsetFetchResponse {
@@ -45,14 +45,14 @@ async fn fetch_all(
     groups: Vec<OffsetFetchRequestGroup>,
     require_stable: bool,
 ) -> Vec<OffsetFetchResponseGroup> {
-    let mut fetched = Vec::with_capacity(groups.len());
+    let (mut fetched, is_only_group) = (Vec::with_capacity(groups.len()), groups.len() == 1);
     let mut groups = groups.into_iter().peekable();
     while groups.peek().is_some() && !context.budget.is_exhausted() {
         let (mut ids, mut round) = (BTreeSet::new(), Vec::new());
         while round.len() < MAX_CONCURRENT_GROUPS
             && let Some(group) = groups.next_if(|group| ids.insert(group.group_id.clone()))
         {
-            round.push(fetch(context, group, require_stable));
+            round.push(fetch(context, group, require_stable, is_only_group));
         }
         fetched.extend(join_all(round).await);
     }
@@ -91,6 +91,7 @@ async fn fetch(
     context: &AccessContext<'_>,
     mut request: OffsetFetchRequestGroup,
     require_stable: bool,
+    is_only_group: bool,
 ) -> OffsetFetchResponseGroup {
     if let Err(denied) = context.authorize(Operation::Describe, Resource::group(&request.group_id)) {
         return group_error(context.version, &request, denied);
@@ -110,11 +111,11 @@ async fn fetch(
     let groups = &context.broker.groups;
     let outcome =
         if require_stable { groups.stable_offset_fetch(request).await } else { groups.offset_fetch(request).await };
+    // After NOT_COORDINATOR, librdkafka never reads its assigned partitions. Only tools ask for several groups.
+    if is_only_group && matches!(outcome, Err(ErrorCode::NotCoordinator)) && groups.has_shard_of(&asked.group_id) {
+        context.refuse(Refusal::UnconfirmedCoordinator);
+    }
     match outcome {
-        // After NOT_COORDINATOR, librdkafka neither repeats the request nor reads its assigned partitions.
-        Err(ErrorCode::NotCoordinator) if awaits_confirmation(context.broker, &asked.group_id) => {
-            group_error(context.version, &asked, ErrorCode::CoordinatorLoadInProgress)
-        }
         Err(error) => group_error(context.version, &asked, error),
         Ok(mut group) => {
             for partition in group.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
@@ -138,12 +139,6 @@ async fn fetch(
             group
         }
     }
-}
-
-/// Whether the client should ask this unconfirmed coordinator again. If the broker is presumed fenced by then, it closes
-/// the connection. It does not in a split, because its other shards may be confirmed.
-fn awaits_confirmation(broker: &Broker, group_id: &str) -> bool {
-    broker.groups.has_shard_of(group_id) && broker.replicas.split_for().is_none()
 }
 
 /// Removes repeated partitions, because the coordinator would copy the offset metadata for each repeat. Returns the

@@ -103,7 +103,12 @@ pub(crate) async fn serve(
         Ok(Err(Ended::Read(error))) if error.is_ordinary() => debug!(%peer, listener, %error, "connection ended"),
         Ok(Err(Ended::Idle)) => debug!(%peer, listener, "closing a connection that was idle for too long"),
         Ok(Err(
-            ended @ (Ended::Isolated | Ended::NotLoggedIn | Ended::OverBudget | Ended::OverLimit(_) | Ended::Replaced),
+            ended @ (Ended::Isolated
+            | Ended::Refused { refusal: Refusal::UnconfirmedCoordinator, .. }
+            | Ended::NotLoggedIn
+            | Ended::OverBudget
+            | Ended::OverLimit(_)
+            | Ended::Replaced),
         )) => {
             debug!(%peer, listener, "closing connection: {ended}")
         }

@@ -7,7 +7,7 @@
 //! Invariant: a name is authorized before it is looked up.
 
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use vltava_acl::{AclSet, Authorizer, Operation, Requester, Resource, ResourceType};
 use vltava_coordinator::group::TopicFilter;
@@ -19,7 +19,7 @@ use vltava_types::ErrorCode;
 use crate::api::request::audit::{self, Change, PendingChange};
 use crate::api::request::grants::Grants;
 use crate::api::request::memory::Budget;
-use crate::api::{Caller, RequestContext};
+use crate::api::{Caller, Refusal, RequestContext};
 use crate::authorizer::authorized_operations;
 use crate::loggers::AUTHORIZER;
 use crate::quotas::Meter;
@@ -94,6 +94,7 @@ impl<R: RequestResponsePair + Clone> Access<R> {
             meter,
             share_connection,
             grants: None,
+            refusal: None,
             declared: Some(self.per_resource),
         }
     }
@@ -142,6 +143,7 @@ pub struct AccessContext<'a> {
     pub(crate) meter: &'a Meter<'a>,
     pub(crate) share_connection: &'a ShareConnection,
     grants: Option<&'a Grants>,
+    refusal: Option<&'a OnceLock<Refusal>>,
     /// The permissions that the handler may check. `None` during the check of the whole request.
     declared: Option<Permissions>,
 }
@@ -155,6 +157,16 @@ impl<'a> AccessContext<'a> {
     /// Lets [`Self::authorize`] remember what it allows.
     pub(crate) const fn remembering(self, grants: &'a Grants) -> Self {
         Self { grants: Some(grants), ..self }
+    }
+
+    /// Lets the handler call [`Self::refuse`].
+    pub(crate) const fn refusing_into(self, refusal: &'a OnceLock<Refusal>) -> Self {
+        Self { refusal: Some(refusal), ..self }
+    }
+
+    /// Closes the connection instead of sending the handler's response.
+    pub(crate) fn refuse(&self, refusal: Refusal) {
+        self.refusal.expect("the dispatch table provides it").get_or_init(|| refusal);
     }
 
     /// Fails with the authorization error of the resource's type, and records the denial in the audit log.

@@ -62,6 +62,9 @@ pub enum Refusal {
     /// A Produce request with `acks=0` failed. Closing the connection is the only way to notify the client.
     #[error("a request with acks=0 failed: {0}")]
     Unanswerable(String),
+    /// No error code makes both librdkafka repeat an OffsetFetch, and Java's client look for the coordinator again.
+    #[error("this broker cannot confirm that it is still the group's coordinator")]
+    UnconfirmedCoordinator,
 }
 
 pub(crate) fn respond<R: KafkaResponse + 'static>(header: &Header, response: &R) -> Result<Answer, Refusal> {

@@ -10,9 +10,6 @@
 //!
 //! A broker that reaches the controller but cannot be reached by it learns from heartbeats that it is fenced, and receives
 //! no more metadata. It closes a connection that repeats either request, so that the client asks another broker.
-//!
-//! A broker that is presumed fenced also closes a connection that sends OffsetFetch. No error code makes both librdkafka
-//! repeat that request and Java's client look for the coordinator again.
 
 use std::mem;
 use std::time::Duration;
@@ -66,7 +63,6 @@ impl Discovery {
             _ if self.is_refused => return false,
             ApiKey::Metadata => &mut self.may_ask_metadata,
             ApiKey::FindCoordinator => &mut self.may_ask_coordinator,
-            ApiKey::OffsetFetch => return presumed_fenced(broker, &broker.image()).is_none(),
             _ => return true,
         };
         let is_sudden =
