@@ -186,21 +186,19 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         let previous = request.prev_log_id;
         let [first, last] = [request.entries.first(), request.entries.last()].map(|it| it.map(|entry| entry.log_id));
         let request = wire::append_to_wire(self.envelope(), &request);
-        let response = match first {
-            None => self.send_entries(request).await,
-            Some(first) => {
-                let evicted = self.identity.log_store.evicted(first.index);
-                let response = tokio::select! {
-                    biased;
-                    () = evicted, if !mutation::is_off("log-eviction") => {
-                        return Err(unreachable("the node lags too far behind, and will get a snapshot"));
-                    }
-                    response = self.send_entries(request) => response,
-                };
-                self.record_transfer("entries", response.as_ref().err());
-                response
+        // An append without entries holds back a purge too. Only a later eviction ends it, because it may be a heartbeat,
+        // which a node must answer to get its snapshot.
+        let evicted = self.identity.log_store.evicted(previous.map_or(0, |id| id.index + 1), first.is_none());
+        let response = tokio::select! {
+            biased;
+            () = evicted, if !mutation::is_off("log-eviction") => {
+                return Err(unreachable("the node lags too far behind, and will get a snapshot"));
             }
+            response = self.send_entries(request) => response,
         };
+        if first.is_some() {
+            self.record_transfer("entries", response.as_ref().err());
+        }
         wire::appended_from_wire(response.map_err(unreachable)?, previous, last.or(previous)).map_err(unreachable)
     }
 

@@ -240,10 +240,15 @@ impl LogStore {
         self.evicted.send_modify(|evicted| *evicted = Some(last).max(*evicted));
     }
 
-    /// Waits until the entry at `index` must no longer be sent.
-    pub fn evicted(&self, index: u64) -> impl Future<Output = ()> + use<> {
+    /// Waits until the entry at `index` must no longer be sent. With `is_next`, it first waits for another eviction.
+    pub fn evicted(&self, index: u64, is_next: bool) -> impl Future<Output = ()> + use<> {
         let mut evicted = self.evicted.subscribe();
-        async move { drop(evicted.wait_for(|last| Some(index) <= *last).await) }
+        async move {
+            if is_next {
+                drop(evicted.changed().await);
+            }
+            drop(evicted.wait_for(|last| Some(index) <= *last).await);
+        }
     }
 
     /// Stores each of the two ids unless this directory has one already. An empty cluster id stores none. The write is
