@@ -11,7 +11,7 @@ from console.workers import running_worker, worker_get
 from harness.processes import free_ports, wait_for
 from harness.topics import create_topic, produce
 
-ROUTER = Path(__file__).parents[2] / "crates/console/src/api/mod.rs"
+ROUTER = Path(__file__).parents[2] / "crates/console/src/api.rs"
 READS = {"login", "logout", "records", "connect", "connect/plugins", "connect/plugin", "connector/status",
          "connector/config", "connector/topics", "connector/offsets"}
 

@@ -451,5 +451,4 @@ fn advance(sequence: i32, count: usize) -> i32 {
 }
 
 #[cfg(test)]
-#[path = "queue_tests.rs"]
 mod tests;

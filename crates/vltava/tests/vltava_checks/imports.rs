@@ -22,7 +22,7 @@ fn the_brokers_request_handlers_and_share_partitions_have_no_import_cycle() {
     }
 }
 
-/// An item counts for the file that defines it, so a `mod.rs` cannot hold what the modules that it uses need.
+/// An item counts for the file that defines it, so a module root cannot hold what the modules that it uses need.
 #[test]
 fn the_files_of_connect_have_no_import_cycle() {
     for name in ["connect-api", "connect-converters", "connectors", "connect"] {
@@ -86,7 +86,7 @@ impl Crate {
         for path in folder.read_dir().expect("a folder").map(|entry| entry.expect("an entry").path()) {
             let name = path.file_stem().expect("a name").to_string_lossy().into_owned();
             let mut module = parent.to_vec();
-            module.extend((name != "mod" && name != "lib").then(|| name.clone()));
+            module.extend((name != "lib").then(|| name.clone()));
             if path.is_dir() {
                 self.add(&path, &module);
             } else if workspace::is_source(&path) && !name.ends_with("tests") {
