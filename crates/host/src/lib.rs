@@ -19,6 +19,7 @@ pub mod direct_io;
 pub mod disk;
 pub mod events;
 pub mod fs;
+pub mod log;
 #[cfg(vltava_sim)]
 pub mod machine;
 pub mod memory;

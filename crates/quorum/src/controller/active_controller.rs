@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep};
 use vltava_host::events::emit;
+use vltava_host::log::{info, warn};
 use vltava_host::{random, task};
 use vltava_metadata::balancer::{BalancerRequest, Plan};
 use vltava_metadata::controller::mirrors::MirrorChange;
@@ -43,8 +44,6 @@ use crate::raft::role_state::RoleState;
 use crate::raft::types::{Applied, RecordSet};
 use crate::raft::{lease, metrics};
 use crate::store::state_machine::Raft;
-
-const LOG_TARGET: &str = "vltava_quorum::active_controller";
 
 /// The maximum number of requests that wait to be decided.
 pub(crate) const MAX_QUEUED_REQUESTS: usize = 1024;
@@ -190,12 +189,12 @@ impl ActiveController {
             let Some(term) = self.wait_until_elected().await else {
                 return;
             };
-            tracing::info!(target: LOG_TARGET, term, "this node is the active controller");
+            info!(term, "this node is the active controller");
             let resignation = self.lead(term).await;
             std::mem::take(&mut self.leadership).unreported.take().into_iter().for_each(emit);
             *self.identity.balancer_status.lock() = None;
             *self.identity.election_waits.lock() = Arc::default();
-            tracing::info!(target: LOG_TARGET, term, "this node is no longer the active controller");
+            info!(term, "this node is no longer the active controller");
             if matches!(resignation, Resignation::Stopped) {
                 return;
             }
@@ -298,11 +297,7 @@ impl ActiveController {
         self.drain_requests(now_ms);
         if let Some(successor) = self.leadership.reachability.check(&self.identity, &mut self.controller, image, now_ms)
         {
-            tracing::warn!(
-                target: LOG_TARGET,
-                successor,
-                "another voter reaches brokers that this node does not; handing over to it"
-            );
+            warn!(successor, "another voter reaches brokers that this node does not; handing over to it");
             self.raft.trigger().transfer_leader(successor).await.map_err(|_| Resignation::Stopped)?;
             // If the transfer fails, this node starts an election itself.
             let ended = self.role_state.wait_for(|role| role.term > term).await.map(drop);
@@ -484,7 +479,7 @@ impl ActiveController {
         match event {
             Event::SessionReset(broker_id) => self.probe(image, broker_id, true),
             Event::BrokerDown(broker_id, broker_epoch) => {
-                tracing::warn!(target: LOG_TARGET, %broker_id, %broker_epoch, "the broker's process is dead");
+                warn!(%broker_id, %broker_epoch, "the broker's process is dead");
                 let records = self.controller.on_broker_down(image, broker_id, broker_epoch);
                 let explained = self.controller.explain(image, Trigger::BrokerDown, &records);
                 self.propose_if_any(term, records).await?;
@@ -565,8 +560,7 @@ impl ActiveController {
         self.identity.commits.lock().record(count, unclean.len(), proposed_at, Instant::now());
         for (id, leader) in unclean {
             let partition = format!("{}-{}", image.topic_name(id.topic_id).unwrap_or_default(), id.partition);
-            tracing::warn!(
-                target: LOG_TARGET,
+            warn!(
                 %partition,
                 %leader,
                 "unclean leader election: the new leader may lack committed records"
@@ -602,7 +596,7 @@ impl ActiveController {
                     if is_refused && self.leads(term) {
                         return Ok(WriteOutcome::Refused);
                     }
-                    tracing::info!(target: LOG_TARGET, term, %error, "an entry was not committed");
+                    info!(term, %error, "an entry was not committed");
                     let is_fatal = matches!(error, RaftError::Fatal(_));
                     return Err(if is_fatal { Resignation::Stopped } else { Resignation::Deposed });
                 }

@@ -3,14 +3,13 @@
 use std::sync::Arc;
 
 use tokio::sync::{Semaphore, mpsc, oneshot};
+use vltava_host::log::{info, warn};
 use vltava_host::task;
 use vltava_metadata::balancer::{BalancerRecord, BalancerReply, Survey};
 use vltava_metadata::controller::{ControllerError, ControllerResponse};
 use vltava_metadata::{ClusterImage, MetadataRecord};
 
 use super::active_controller::Event;
-
-const LOG_TARGET: &str = "vltava_quorum::balancing";
 
 /// The previews of one term. They are planned one at a time.
 pub(crate) struct Previews(Arc<Semaphore>);
@@ -52,18 +51,11 @@ pub(crate) fn log(image: &ClusterImage, records: &[MetadataRecord]) {
                 let topic = image.topic_name(partition.topic_id).unwrap_or_default();
                 let copies_to = Vec::from_iter(own.directories.iter().map(|(broker_id, _)| broker_id.value()));
                 let (partition, reason) = (partition.partition.value(), own.reason.name());
-                tracing::info!(
-                    target: LOG_TARGET,
-                    topic,
-                    partition,
-                    reason,
-                    ?copies_to,
-                    "the balancer moves a partition"
-                );
+                info!(topic, partition, reason, ?copies_to, "the balancer moves a partition");
             }
             MetadataRecord::Voters { voters } => {
                 let voters = Vec::from_iter(voters.iter().map(|id| id.value()));
-                tracing::warn!(target: LOG_TARGET, ?voters, "the balancer replaces a dead voter");
+                warn!(?voters, "the balancer replaces a dead voter");
             }
             _ => {}
         }

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use openraft::raft::TransferLeaderRequest;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
+use vltava_host::log::{debug, info};
 use vltava_metadata::Endpoint;
 use vltava_peer::CallError;
 use vltava_peer::controller::{ControllerReply, Session};
@@ -23,8 +24,6 @@ use crate::raft::metrics;
 use crate::raft::role_state::RoleState;
 use crate::raft::types::Vote;
 use crate::store::state_machine::Raft;
-
-const LOG_TARGET: &str = "vltava_quorum::session";
 
 /// The maximum number of heartbeats that wait to be sent.
 pub(crate) const MAX_QUEUED_HEARTBEATS: usize = 16;
@@ -141,7 +140,7 @@ async fn run_session(
         Ok(_) if client.is_misdirected() => return SessionEnd::Lost(None),
         Ok(session) => session,
         Err(error) => {
-            tracing::debug!(target: LOG_TARGET, leader_id, %error, "no session with the leader");
+            debug!(leader_id, %error, "no session with the leader");
             return SessionEnd::Lost(incarnation_id);
         }
     };
@@ -158,7 +157,7 @@ async fn run_session(
                     }
                 }
                 Some(Err(error)) => {
-                    tracing::info!(target: LOG_TARGET, leader_id, %error, "the session with the leader was reset");
+                    info!(leader_id, %error, "the session with the leader was reset");
                     return SessionEnd::Lost(incarnation_id);
                 }
                 None => return SessionEnd::Lost(incarnation_id),
@@ -189,7 +188,7 @@ async fn start_election(identity: &Identity, raft: &Raft, dead_leader: u64, vote
         membership.voter_ids().filter(|voter| *voter != dead_leader && *voter < identity.node_id).count()
     });
     let rank = u32::try_from(rank).expect("voters are few");
-    tracing::info!(target: LOG_TARGET, dead_leader, "the leader's process is dead; starting an election");
+    info!(dead_leader, "the leader's process is dead; starting an election");
     // A transfer to another node only ends the lease. An error means that Raft has stopped.
     let candidate = if rank == 0 { identity.node_id } else { dead_leader };
     let _ = raft.handle_transfer_leader(TransferLeaderRequest::new(vote, candidate, None)).await;

@@ -23,6 +23,7 @@ use futures::future::join_all;
 use openraft::ServerState;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
+use vltava_host::log::{error, info};
 use vltava_host::random;
 use vltava_metadata::Endpoint;
 use vltava_peer::raft::{JoinRequest, RaftClient};
@@ -39,8 +40,6 @@ use crate::raft::peers::{describe, dial};
 use crate::raft::types::{Member, RaftMetrics};
 use crate::raft::{metrics, wire};
 use crate::store::state_machine::Raft;
-
-const LOG_TARGET: &str = "vltava_quorum::formation";
 
 /// The interval between attempts to form or join.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(200);
@@ -116,16 +115,14 @@ pub(crate) async fn run(
         {
             match &refusal {
                 JoinRefusal::Conflict(reason) => {
-                    tracing::error!(
+                    error!(
                         name: "every-30-seconds",
-                        target: LOG_TARGET,
                         "this node cannot join the metadata quorum: {reason}"
                     )
                 }
                 JoinRefusal::Pending(reason) => {
-                    tracing::info!(
+                    info!(
                         name: "every-30-seconds",
-                        target: LOG_TARGET,
                         reason,
                         "waiting for the metadata quorum"
                     )
@@ -152,7 +149,7 @@ async fn form(identity: &Identity, raft: &Raft, voters: BTreeMap<u64, Member>, w
     if identity.formation_id() != formation_id {
         return Err(failed(&"another founder has reached this node first"));
     }
-    tracing::info!(target: LOG_TARGET, cluster_id, voters = ?voters.keys(), "forming a new metadata quorum");
+    info!(cluster_id, voters = ?voters.keys(), "forming a new metadata quorum");
     raft.initialize(voters).await.map_err(|error| failed(&error))
 }
 

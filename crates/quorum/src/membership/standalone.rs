@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::sleep;
+use vltava_host::log::warn;
 use vltava_metadata::ClusterImage;
 use vltava_types::BrokerId;
 
@@ -19,8 +20,6 @@ use crate::raft::peers::{describe, dial};
 use crate::raft::types::broker_id;
 use crate::recovery::{duplicate, successor};
 use crate::store::state_machine::Raft;
-
-const LOG_TARGET: &str = "vltava_quorum::standalone";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -119,8 +118,7 @@ pub(crate) async fn confirm_voters(
             return Err(SeparateCluster::OtherVoter(broker_id(other.node_id)));
         }
         if polls.is_multiple_of(POLLS_PER_WARNING) {
-            tracing::warn!(
-                target: LOG_TARGET,
+            warn!(
                 "this node has run alone and serves once a majority of controller.quorum.voters has joined it; \
                  start the other voters with empty directories"
             );

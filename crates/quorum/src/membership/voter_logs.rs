@@ -20,6 +20,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
+use vltava_host::log::warn;
 use vltava_metadata::ClusterImage;
 use vltava_peer::raft::DurableCommitResponse;
 use vltava_types::{DirectoryId, mutation};
@@ -27,8 +28,6 @@ use vltava_types::{DirectoryId, mutation};
 use super::identity::Identity;
 use crate::raft::types::LogId;
 use crate::raft::wire;
-
-const LOG_TARGET: &str = "vltava_quorum::witness";
 
 /// The shortest time between two rounds of requests.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -128,9 +127,8 @@ pub(crate) fn counts(identity: &Identity, voter: u64, last: Option<LogId>, candi
     }
     if logs.reported_at.is_none_or(|at| at + REPORT_INTERVAL <= now) {
         logs.reported_at = Some(now);
-        tracing::warn!(
+        warn!(
             name: "every-30-seconds",
-            target: LOG_TARGET,
             "voter {voter} has lost committed metadata, as after a restore from a backup, so its vote does not count \
              until it has caught up. Start the other voters; if they are lost, see `vltava quorum recover`"
         );

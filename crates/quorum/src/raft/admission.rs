@@ -8,6 +8,7 @@ use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
+use vltava_host::log::error;
 use vltava_metadata::ClusterImage;
 use vltava_peer::CallError;
 use vltava_peer::raft::Envelope;
@@ -18,8 +19,6 @@ use crate::membership::history::{self, REMEDY, RefusedLeader};
 use crate::membership::identity::Identity;
 use crate::membership::leads_with_current_image;
 use crate::store::state_machine::Raft;
-
-const LOG_TARGET: &str = "vltava_quorum::admission";
 
 /// Limits the error log, because a refused leader retries many times a second.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
@@ -143,7 +142,7 @@ impl Admission {
         let mut reported_at = self.reported_at.lock();
         if reported_at.is_none_or(|reported_at| reported_at.elapsed() >= REPORT_INTERVAL) {
             *reported_at = Some(Instant::now());
-            tracing::error!(name: "every-30-seconds", target: LOG_TARGET, "{conflict}; {REMEDY}");
+            error!(name: "every-30-seconds", "{conflict}; {REMEDY}");
         }
     }
 }

@@ -17,6 +17,7 @@ use openraft::raft::{
 };
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use vltava_host::log::warn;
 use vltava_metadata::Endpoint;
 use vltava_peer::CallError;
 use vltava_peer::client::FIRST_CALL_TIMEOUT;
@@ -34,8 +35,6 @@ use crate::membership::identity::Identity;
 use crate::membership::{has_responded, voter_logs};
 use crate::store::log_store::MAX_REQUEST_BYTES;
 use crate::store::state_machine::SnapshotData;
-
-const LOG_TARGET: &str = "vltava_quorum::network";
 
 /// The response to an append or a vote waits for several syncs. Keep-alives detect a dead connection much sooner.
 const CALL_DEADLINE: Duration = Duration::from_secs(30);
@@ -150,9 +149,8 @@ impl PeerConnection {
         let mut failures = self.identity.transfer_failures.lock();
         let Some((error, metrics)) = error.zip(metrics) else { return failures.clear(self.target) };
         if failures.on_failure(self.target, metrics.current_term, Instant::now()) {
-            tracing::warn!(
+            warn!(
                 name: "every-30-seconds",
-                target: LOG_TARGET,
                 node_id = self.target,
                 %error,
                 "sending metadata {what} to a running node keeps failing; check its log, its disk and the network"

@@ -17,6 +17,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::sleep;
+use vltava_host::log::info;
 use vltava_host::net;
 use vltava_metadata::Endpoint;
 use vltava_peer::client::{FIRST_CALL_TIMEOUT, NodeAddress};
@@ -27,8 +28,6 @@ use super::types::{Member, StoredMembership, broker_id};
 use crate::membership::discovery::Answer;
 use crate::membership::identity::{Identity, directory_from_wire};
 use crate::recovery::successor;
-
-const LOG_TARGET: &str = "vltava_quorum::peers";
 
 /// How often each connection is used at least, so that a broken one is replaced.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -137,13 +136,7 @@ async fn connect(identity: &Identity, membership: &StoredMembership) -> Vec<Answ
         if let Some(Answer { endpoint, .. }) = found
             && leads_to(endpoint, node_id, member).await
         {
-            tracing::info!(
-                target: LOG_TARGET,
-                node_id,
-                host = endpoint.host,
-                port = endpoint.port,
-                "found a node at another address"
-            );
+            info!(node_id, host = endpoint.host, port = endpoint.port, "found a node at another address");
             let found = Member { directory_id: member.directory_id, endpoint: endpoint.clone() };
             identity.peers.found.lock().insert(node_id, found);
         }

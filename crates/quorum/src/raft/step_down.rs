@@ -8,13 +8,12 @@ use std::time::Duration;
 use openraft::ServerState;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
+use vltava_host::log::warn;
 
 use super::metrics;
 use super::role_state::RoleState;
 use crate::membership::successor_within;
 use crate::store::state_machine::Raft;
-
-const LOG_TARGET: &str = "vltava_quorum::step_down";
 
 const CHECKS_PER_TIMEOUT: u32 = 5;
 
@@ -26,8 +25,7 @@ pub(crate) async fn run(raft: Raft, mut role_state: watch::Receiver<RoleState>, 
     loop {
         let has_followers = metrics::membership(&raft).voter_ids().count() > 1;
         if has_followers && let Some(successor) = wait_until_stuck(&raft, election_timeout).await {
-            tracing::warn!(
-                target: LOG_TARGET,
+            warn!(
                 successor,
                 "no majority of the voters responds within controller.quorum.election.timeout.ms; handing over the \
                  quorum's leadership"

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tokio::time::sleep;
+use vltava_host::log::{error, warn};
 use vltava_host::{fs, task};
 use vltava_metadata::Endpoint;
 use vltava_peer::raft::DescribeResponse;
@@ -24,8 +25,6 @@ use crate::membership::discovery::Answer;
 use crate::membership::history::{self, FormationId};
 use crate::raft::peers::{describe, dial};
 use crate::raft::types::{broker_id, term_of};
-
-const LOG_TARGET: &str = "vltava_quorum::damage";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -86,9 +85,8 @@ pub(crate) async fn open_or_replace(config: &QuorumConfig, node_id: u64) -> io::
             );
         }
         if polls.is_multiple_of(POLLS_PER_REPORT) {
-            tracing::error!(
+            error!(
                 name: "has-own-check",
-                target: LOG_TARGET,
                 "{problem}; this node waits to copy the metadata from a leader of cluster {}. Start the other voters; \
                  if they cannot form a majority, see `vltava quorum recover`",
                 owner.cluster_id
@@ -96,10 +94,7 @@ pub(crate) async fn open_or_replace(config: &QuorumConfig, node_id: u64) -> io::
         }
         sleep(POLL_INTERVAL).await;
     }
-    tracing::warn!(
-        target: LOG_TARGET,
-        "{problem}; this node sets it aside, keeps its partitions and joins the quorum again"
-    );
+    warn!("{problem}; this node sets it aside, keeps its partitions and joins the quorum again");
     let set_aside = move || vltava_storage::set_aside(&directory, SetAsideReason::Metadata);
     task::blocking(set_aside).await.map_err(io::Error::other)?;
     LogStore::open(&config.metadata_log_dir, node_id, config.reserve_bytes).await

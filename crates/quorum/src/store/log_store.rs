@@ -42,6 +42,7 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Duration, Instant, sleep, timeout};
+use vltava_host::log::{error, info, warn};
 use vltava_host::{clock, fs, task};
 use vltava_protocol::batch::{self, BatchBuilder};
 use vltava_storage::{Log, LogConfig, LogOptions, ReadLimits, StorageError};
@@ -55,8 +56,6 @@ use crate::membership::voter_logs::VoterCommits;
 use crate::raft::election_delay::VoteWrite;
 use crate::raft::encoding::{decode_payload, encode_payload};
 use crate::raft::types::{Entry, LogId, Payload, TypeConfig, Vote, log_id, term_of};
-
-const LOG_TARGET: &str = "vltava_quorum::log_store";
 
 /// The directory of the metadata log within `metadata.log.dir`.
 pub(crate) const LOG_DIRECTORY: &str = "__cluster_metadata-0";
@@ -595,9 +594,9 @@ impl Disk {
         if waits != std::mem::replace(&mut self.waits_for_space, waits) {
             let directory = self.directory.display();
             if waits {
-                tracing::warn!(target: LOG_TARGET, %directory, "the metadata log waits for free disk space");
+                warn!(%directory, "the metadata log waits for free disk space");
             } else {
-                tracing::info!(target: LOG_TARGET, %directory, "the metadata log can be written again");
+                info!(%directory, "the metadata log can be written again");
             }
         }
         if !waits && self.failure.is_none() && self.holds_committed() {
@@ -756,8 +755,7 @@ impl Disk {
             if is_full(error) {
                 return;
             }
-            tracing::error!(
-                target: LOG_TARGET,
+            error!(
                 directory = %self.directory.display(),
                 %error,
                 "the metadata log failed"

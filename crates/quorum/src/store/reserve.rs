@@ -10,10 +10,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::time::{Duration, Instant};
+use vltava_host::log::warn;
 use vltava_host::{fs, task};
 use vltava_storage::StorageError;
-
-const LOG_TARGET: &str = "vltava_quorum::reserve";
 
 const FILE_NAME: &str = "vltava-reserve";
 
@@ -49,11 +48,7 @@ impl Reserve {
         let released = std::mem::take(&mut state.is_held) && fs::remove_file(&self.path).is_ok();
         if released {
             state.tried_at = Some(Instant::now());
-            tracing::warn!(
-                target: LOG_TARGET,
-                bytes = self.bytes,
-                "the disk is full: released the space reserved for the metadata log"
-            );
+            warn!(bytes = self.bytes, "the disk is full: released the space reserved for the metadata log");
         }
         released
     }
@@ -78,9 +73,8 @@ impl Reserve {
                 Ok(()) => state.is_held = true,
                 Err(error) => {
                     let _ = fs::remove_file(&self.path);
-                    tracing::warn!(
+                    warn!(
                         name: "every-30-seconds",
-                        target: LOG_TARGET,
                         %error,
                         "cannot reserve disk space for the metadata log"
                     );

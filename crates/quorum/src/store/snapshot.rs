@@ -9,11 +9,10 @@ use std::path::{Path, PathBuf};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use parking_lot::Mutex;
 use vltava_host::fs;
+use vltava_host::log::error;
 
 use crate::raft::encoding::{decode_snapshot_meta, encode_snapshot_meta};
 use crate::raft::types::{SnapshotMeta, term_of};
-
-const LOG_TARGET: &str = "vltava_quorum::snapshot";
 
 const MAGIC: &[u8; 4] = b"VLTS";
 const VERSION: u8 = 1;
@@ -71,8 +70,7 @@ impl Snapshots {
             match read(&path) {
                 Ok(snapshot) => return Ok(Some(snapshot)),
                 Err(error) => {
-                    tracing::error!(
-                        target: LOG_TARGET,
+                    error!(
                         path = %path.display(),
                         %error,
                         "a metadata snapshot is corrupt"

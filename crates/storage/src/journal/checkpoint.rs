@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use vltava_host::log::error;
 use vltava_host::{fs, task};
 
 use super::Journal;
@@ -14,8 +15,6 @@ use crate::error::ignore_if_full;
 use crate::file::lazy_file::LazyFile;
 use crate::file::pacer::{LOGS_PER_STEP, REMOVAL_STEP_BYTES, SYNC_BYTES};
 use crate::{PacedJob, StorageError};
-
-const LOG_TARGET: &str = "vltava_storage::journal";
 
 /// The steps that run at the same time.
 const THREADS: usize = 4;
@@ -124,9 +123,8 @@ impl Journal {
         if let (Some(volume), Err(StorageError::Full { path })) = (volume, &recycled)
             && path.starts_with(&volume.root)
         {
-            tracing::error!(
+            error!(
                 name: "every-30-seconds",
-                target: LOG_TARGET,
                 path = %volume.root.display(),
                 "vltava.journal.dir is full, so writes are slower; free space, but keep its *-journal directories"
             );

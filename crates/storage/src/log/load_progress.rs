@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
-
-const LOG_TARGET: &str = "vltava_storage::load_progress";
+use vltava_host::log::info;
 
 /// The shortest time between two progress messages.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
@@ -74,7 +73,7 @@ impl LoadProgress {
         let Some(mut reported_at) = self.shared.reported_at.try_lock() else { return };
         if reported_at.is_some_and(|at| at.elapsed() >= REPORT_INTERVAL) {
             *reported_at = Some(Instant::now());
-            tracing::info!(target: LOG_TARGET, "{}", self.now());
+            info!("{}", self.now());
         }
     }
 }

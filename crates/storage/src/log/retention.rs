@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use vltava_host::fs;
+use vltava_host::log::warn;
 use vltava_types::{Offset, TimestampMs};
 
 use crate::error::{AtPath, ignore_if_full};
@@ -12,8 +13,6 @@ use crate::file::names::{DELETED_SUFFIX, SNAPSHOT_SUFFIX, file_path};
 use crate::file::remove_if_present;
 use crate::segment::Segment;
 use crate::{Log, Pacer, StorageError};
-
-const LOG_TARGET: &str = "vltava_storage::retention";
 
 /// A timestamp that is less than this far in the future causes no warning.
 const CLOCK_SKEW_MS: i64 = 60 * 60 * 1000;
@@ -180,9 +179,8 @@ impl Log {
         };
         // A caller that does not know the time passes zero.
         if now.value() > 0 && largest_timestamp.saturating_sub(now.value()) > CLOCK_SKEW_MS {
-            tracing::warn!(
+            warn!(
                 name: "every-5-minutes",
-                target: LOG_TARGET,
                 segment = %segment.path().display(), largest_timestamp,
                 "a record's timestamp lies in the future and keeps its segment from being deleted by age"
             );

@@ -23,6 +23,7 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
+use vltava_host::log::error;
 use vltava_host::{data_threads, task};
 use vltava_types::mutation;
 
@@ -34,8 +35,6 @@ pub use commit::EARLY_COMMITS;
 use cost::Costs;
 use queue::{Request, SyncQueue};
 use schedule::{Kind, Schedule};
-
-const LOG_TARGET: &str = "vltava_storage::flusher";
 
 /// The pause before a retry after a lack of free space or file descriptors.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -302,9 +301,8 @@ impl Shared {
         drop((dirty, retries, syncs));
         let on_failure = self.on_failure.lock().take();
         if let Some(on_failure) = on_failure {
-            tracing::error!(
+            error!(
                 name: "has-own-check",
-                target: LOG_TARGET,
                 %error,
                 "flush failed; taking the log directory offline"
             );

@@ -5,12 +5,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use vltava_host::log::{error, warn};
 use vltava_host::{random, task};
 use vltava_types::{DirectoryId, Uuid};
 
 use crate::{LoadProgress, LogDir, StorageError};
-
-const LOG_TARGET: &str = "vltava_storage::log_manager";
 
 /// The entries of `log.dirs`. A directory that fails goes offline, and the others keep working.
 #[derive(Debug)]
@@ -44,8 +43,7 @@ impl LogManager {
         let was_any_missing = last_start_ids.len() > 1;
         let manager = Self { online: Mutex::new(online) };
         if was_any_missing {
-            tracing::warn!(
-                target: LOG_TARGET,
+            warn!(
                 "a log directory was missing at an earlier start; all logs are possibly incomplete until they are in sync"
             );
             let is_any_missing = manager.may_miss_directories();
@@ -67,8 +65,7 @@ impl LogManager {
             let on_found = |index: usize| log_dirs[index].assume_logs_are_stale(false);
             for log_dir in &log_dirs {
                 if let Err(error) = log_dir.journal().replay_into(&paths, on_found) {
-                    tracing::error!(
-                        target: LOG_TARGET,
+                    error!(
                         log_dir = %log_dir.path().display(),
                         %error,
                         "cannot replay the journal into moved logs"

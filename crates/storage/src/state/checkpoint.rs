@@ -15,14 +15,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 use vltava_host::fs;
+use vltava_host::log::warn;
 use vltava_types::{Offset, PartitionIndex};
 
 use crate::error::AtPath;
 use crate::{PartitionName, StorageError};
 
 use limits::Limits;
-
-const LOG_TARGET: &str = "vltava_storage::checkpoint";
 
 type Offsets = BTreeMap<PartitionName, Offset>;
 
@@ -69,7 +68,7 @@ impl OffsetCheckpoint {
     pub(crate) fn open_or_discard(path: PathBuf) -> Result<(Self, bool), StorageError> {
         match Self::open(path.clone()) {
             Err(error @ StorageError::Corrupt { .. }) => {
-                tracing::warn!(target: LOG_TARGET, %error, "ignoring a malformed checkpoint file");
+                warn!(%error, "ignoring a malformed checkpoint file");
                 Ok((Self::new(path, BTreeMap::new()), true))
             }
             outcome => outcome.map(|checkpoint| (checkpoint, false)),

@@ -1,14 +1,13 @@
-//! Users' log filters name targets, which are module paths by default. A module that moves therefore keeps its target
-//! in a constant `LOG_TARGET`.
+//! Users' log filters name targets, so a module that moves keeps its target through `vltava_host::log`.
 
 use std::collections::BTreeSet;
+
+use vltava_host::log;
 
 use crate::workspace;
 
 /// Remove a line only together with all log calls of its module.
 const RELEASED: &str = include_str!("log_targets.txt");
-
-const MACROS: [&str; 5] = ["error!(", "warn!(", "info!(", "debug!(", "trace!("];
 
 #[test]
 fn modules_keep_their_released_log_targets() {
@@ -16,22 +15,26 @@ fn modules_keep_their_released_log_targets() {
     let mut targets = BTreeSet::new();
     for path in workspace::files(&crates) {
         let name = path.strip_prefix(&crates).expect("a path below the folder").to_string_lossy();
-        let Some((folder, module)) = name.strip_suffix(".rs").and_then(|name| name.split_once("/src/")) else {
+        let Some((folder, file)) = name.strip_suffix(".rs").and_then(|name| name.split_once("/src/")) else {
             continue;
         };
-        let text = std::fs::read_to_string(&path).expect("a source file");
-        if let Some((_, rest)) = text.split_once("const LOG_TARGET: &str = \"") {
-            let mut calls = MACROS.iter().flat_map(|name| text.split(name).skip(1));
-            let has_target = |call: &str| call.split(',').take(2).any(|part| part.trim() == "target: LOG_TARGET");
-            assert!(calls.all(has_target), "each log call in {name} needs `target: LOG_TARGET`");
-            targets.extend(rest.split('"').next().map(str::to_owned));
-        } else {
-            let root =
-                if folder == "vltava" { folder.to_owned() } else { format!("vltava_{folder}").replace('-', "_") };
-            let modules = module.split('/').filter(|name| !["mod", "lib", "main"].contains(name));
-            targets.insert(modules.fold(root, |path, name| path + "::" + name));
+        let root = format!("vltava_{folder}").replace('-', "_");
+        let module: &str =
+            file.split('/').filter(|name| *name != "lib").fold(root, |path, name| path + "::" + name).leak();
+        if log::target(module) != module {
+            let text = std::fs::read_to_string(&path).expect("a source file");
+            assert!(!logs_through_tracing(&text), "{name} has moved, so it must log through vltava_host::log");
         }
+        targets.insert(log::target(module));
     }
-    let lost: Vec<_> = RELEASED.lines().filter(|target| !targets.contains(*target)).collect();
-    assert!(lost.is_empty(), "a module that has moved must keep its target as `LOG_TARGET`: {lost:?}");
+    let lost: Vec<_> = RELEASED.lines().filter(|target| !targets.contains(target)).collect();
+    assert!(lost.is_empty(), "add the modules that had these targets to crates/host/src/log/targets.rs: {lost:?}");
+}
+
+/// Whether the code before the tests calls or imports one of `tracing`'s own macros.
+fn logs_through_tracing(source: &str) -> bool {
+    let code = source.split("mod tests {").next().expect("split gives at least one part");
+    let mut paths = code.split("tracing::").skip(1).filter_map(|rest| rest.split([';', '(']).next());
+    let is_macro = |word: &str| ["error", "warn", "info", "debug", "trace", "event"].contains(&word);
+    paths.any(|path| path.split(|character: char| !character.is_alphanumeric() && character != '_').any(is_macro))
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use tokio::time::{Duration, Instant};
 use vltava_acl::{self as acl, Operation, Resource};
+use vltava_host::log::warn;
 use vltava_metadata::configs::{Configs, Ignored};
 use vltava_metadata::controller::{
     AlterConfigs, ConfigOperation, ControllerError, ControllerRequest, ControllerResponse, check_topic_operations,
@@ -20,8 +21,6 @@ use crate::api::request::refused::{denied, mismatched, refuse, unanswered};
 use crate::api::request::repeats::duplicates;
 use crate::schemas::protection;
 use crate::topic_creation::is_valid_name;
-
-const LOG_TARGET: &str = "vltava_broker::api::config_resources";
 
 /// The permissions that both APIs check.
 pub const ALTER_PERMISSIONS: &[(Operation, acl::ResourceType); 3] = &[
@@ -202,7 +201,7 @@ fn warn_of_ignored(resources: &[(ConfigResource, Vec<ConfigOperation>)], outcome
             }));
         }
     }
-    warnings.iter().for_each(|warning| tracing::warn!(target: LOG_TARGET, "{warning}"));
+    warnings.iter().for_each(|warning| warn!("{warning}"));
 }
 
 /// Waits until this broker's image has the new values, so that the client can read its own writes here.

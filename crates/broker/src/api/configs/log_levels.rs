@@ -1,13 +1,12 @@
 //! IncrementalAlterConfigs for the loggers of this broker. The controller takes no part in it.
 
 use tracing::Level;
+use vltava_host::log::warn;
 use vltava_metadata::controller::{ConfigOperation, ControllerError};
 use vltava_types::ErrorCode;
 
 use crate::api::request::refused::refuse;
 use crate::loggers;
-
-const LOG_TARGET: &str = "vltava_broker::api::log_levels";
 
 /// Applies all operations or none.
 pub fn alter(operations: &[ConfigOperation], validate_only: bool) -> Result<(), ControllerError> {
@@ -19,7 +18,7 @@ pub fn alter(operations: &[ConfigOperation], validate_only: bool) -> Result<(), 
     }
     if !validate_only && !changes.is_empty() {
         // Before the change, which may hide warnings.
-        tracing::warn!(target: LOG_TARGET, "changing log levels until the next restart: {}", descriptions.join(", "));
+        warn!("changing log levels until the next restart: {}", descriptions.join(", "));
         loggers::change(&changes);
     }
     Ok(())

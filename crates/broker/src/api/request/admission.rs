@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::Instant;
+use vltava_host::log::warn;
 use vltava_host::task;
 use vltava_protocol::frame::{Footprint, Header, MAX_ENTRIES, MeasuredBody};
 use vltava_protocol::versions::ApiKey;
@@ -24,8 +25,6 @@ use crate::api::request::memory::{Budget, Cause, ENTRY_BYTES, PRIVATE_BYTES};
 use crate::api::{Answer, Caller, Refusal, RequestContext, begin};
 use crate::shards::for_large_request;
 use error_responses::ErrorResponse;
-
-const LOG_TARGET: &str = "vltava_broker::api::admission";
 
 /// The memory of one entry of a request that is decoded only to build its error response.
 const REFUSED_ENTRY_BYTES: usize = 512;
@@ -254,8 +253,7 @@ async fn refuse(
     if let Some(suppressed) = context.broker.request_memory.try_log_refusal(Instant::now()) {
         let client_id = context.client_id.map(|id| &id[..id.floor_char_boundary(100)]);
         let (api, peer, principal) = (header.api.name(), context.connection.peer, caller.principal.as_str());
-        tracing::warn!(
-            target: LOG_TARGET,
+        warn!(
             api,
             %peer,
             principal,

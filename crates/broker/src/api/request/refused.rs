@@ -1,14 +1,13 @@
 //! Controller timeouts, and the conversion of controller and handler errors to response fields.
 
 use tokio::time::{Duration, Instant};
+use vltava_host::log::error;
 use vltava_metadata::controller::{ControllerError, ControllerRequest, ControllerResponse};
 use vltava_protocol::messages::StrBytes;
 use vltava_types::ErrorCode;
 
 use crate::Broker;
 use crate::controller::ControllerUnavailable;
-
-const LOG_TARGET: &str = "vltava_broker::api::refused";
 
 /// The upper bound on a request's timeout.
 const MAX_TIMEOUT_MS: i32 = 5 * 60 * 1000;
@@ -88,6 +87,6 @@ pub fn unanswered(code: ErrorCode) -> ControllerError {
 
 /// The error for a controller response of the wrong kind, which would be a bug.
 pub fn mismatched(response: &ControllerResponse) -> ControllerError {
-    tracing::error!(target: LOG_TARGET, ?response, "the controller returned the wrong kind of response");
+    error!(?response, "the controller returned the wrong kind of response");
     refuse(ErrorCode::UnknownServerError, "")
 }

@@ -6,14 +6,13 @@ use anyhow::{Context as _, bail};
 use tokio_postgres::Client;
 use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
 use vltava_connect_api::{Config, ConfigError};
+use vltava_host::log::warn;
 use vltava_host::task;
 
 use super::Connection;
 use super::driver::{self, TimeZone};
 use super::settings::{DIALECT, PASSWORD, URL_NAME, USER};
 use super::tls::Trust;
-
-const LOG_TARGET: &str = "vltava_connectors::postgres::database";
 
 /// For a URL with one host.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -129,7 +128,7 @@ impl Database {
         let (client, connection) = tokio::time::timeout(timeout, connecting).await??;
         task::spawn(async move {
             if let Err(error) = connection.await {
-                tracing::warn!(target: LOG_TARGET, "the database connection ended: {:#}", anyhow::Error::from(error));
+                warn!("the database connection ended: {:#}", anyhow::Error::from(error));
             }
         });
         Ok(client)

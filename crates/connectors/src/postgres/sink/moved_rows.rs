@@ -15,13 +15,12 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type as Sql;
 use vltava_connect_api::change_event::Envelope;
 use vltava_connect_api::{Kind, Record, Setting, Value};
+use vltava_host::log::warn;
 
 use super::parameters::Parameter;
 use crate::postgres::connection::{Connection, untyped};
 use crate::postgres::values::literal;
 use crate::postgres::values::names::MOVED_ROWS_TABLE as TABLE;
-
-const LOG_TARGET: &str = "vltava_connectors::postgres::moved_rows";
 
 pub(crate) const RETENTION: Setting = Setting::with_default(
     "vltava.moved.rows.retention.ms",
@@ -164,11 +163,7 @@ impl MovedRows {
         if self.exists(connection).await.unwrap_or(false)
             && let Err(error) = run(connection, &format!("DELETE FROM {TABLE} WHERE expires < now()")).await
         {
-            tracing::warn!(
-                target: LOG_TARGET,
-                "cannot delete expired rows from {TABLE}: {:#}",
-                anyhow::Error::from(error)
-            );
+            warn!("cannot delete expired rows from {TABLE}: {:#}", anyhow::Error::from(error));
         }
     }
 
@@ -200,10 +195,7 @@ async fn create(connection: &Connection) -> Result<Storage, tokio_postgres::Erro
         Err(error)
             if matches!(error.code(), Some(&SqlState::INSUFFICIENT_PRIVILEGE | &SqlState::INVALID_SCHEMA_NAME)) =>
         {
-            tracing::warn!(
-                target: LOG_TARGET,
-                "the user may not create a table for rows whose key changes; run CREATE TABLE {TABLE} {COLUMNS}"
-            );
+            warn!("the user may not create a table for rows whose key changes; run CREATE TABLE {TABLE} {COLUMNS}");
             if connection.is_pooled {
                 return Ok(Storage::Unavailable);
             }

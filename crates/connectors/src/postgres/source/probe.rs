@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tokio_postgres::Client;
+use vltava_host::log::warn;
 
 use super::tables::Table;
-
-const LOG_TARGET: &str = "vltava_connectors::postgres::probe";
 
 const TIME_LIMIT: Duration = Duration::from_secs(5);
 
@@ -37,11 +36,7 @@ impl<'a> Probe<'a> {
         self.client.batch_execute(&format!("SAVEPOINT probe; {limit}")).await?;
         let outcome = match queries.await {
             Err(error) if error.downcast_ref().and_then(tokio_postgres::Error::as_db_error).is_some() => {
-                tracing::warn!(
-                    target: LOG_TARGET,
-                    "cannot check whether the rows of {} are replaced: {error:#}",
-                    self.table.description()
-                );
+                warn!("cannot check whether the rows of {} are replaced: {error:#}", self.table.description());
                 None
             }
             outcome => Some(outcome?),

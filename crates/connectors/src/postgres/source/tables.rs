@@ -7,12 +7,11 @@ use anyhow::ensure;
 use serde_json::json;
 use tokio_postgres::Client;
 use vltava_connect_api::{Config, ConfigError};
+use vltava_host::log::warn;
 use vltava_pattern::Pattern;
 
 use crate::postgres::connection::untyped;
 use crate::postgres::values::names::{MOVED_ROWS_TABLE, quote};
-
-const LOG_TARGET: &str = "vltava_connectors::postgres::tables";
 
 const LIST_TABLES: &str = "SELECT current_database()::text, n.nspname::text, c.relname::text, c.relispartition, \
     c.relkind IN ('v', 'f') FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
@@ -116,7 +115,7 @@ impl Selection {
             let problem = format!("table.whitelist names tables that do not exist: {}", missing.join(", "));
             ensure!(!tables.is_empty(), problem);
             if missing != self.missing {
-                tracing::warn!(target: LOG_TARGET, "{problem}; they will be read once they do");
+                warn!("{problem}; they will be read once they do");
             }
         }
         ensure!(self.included.is_empty() || !tables.is_empty(), "no schema.table matches table.include.list");

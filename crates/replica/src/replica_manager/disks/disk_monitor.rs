@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Duration, Instant};
 use vltava_host::events::emit;
+use vltava_host::log::{info, warn};
 use vltava_metadata::{ClusterImage, Endpoint};
 use vltava_peer::Plane;
 use vltava_peer::client::{NodeAddress, NodeChannel};
@@ -25,8 +26,6 @@ use crate::replica_manager::hosted_partitions::HostedPartitions;
 use crate::replica_manager::jobs::tasks::Tasks;
 use crate::replica_manager::leadership::handover::Handovers;
 use crate::replica_manager::local_broker::LocalBroker;
-
-const LOG_TARGET: &str = "vltava_replica::replica_manager::disk_monitor";
 
 /// Also the age up to which another broker's flush time is used.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -226,18 +225,16 @@ impl Verdict {
         }
         match (std::mem::replace(&mut self.is_slow, is_slow), is_slow) {
             (true, true) if has_same_cause => {}
-            (_, true) if lacks_cpu => tracing::warn!(
-                target: LOG_TARGET,
+            (_, true) if lacks_cpu => warn!(
                 %log_dir,
                 "this broker is short of CPU, and flushes much more slowly than others; check its CPU limit and load"
             ),
-            (_, true) => tracing::warn!(
-                target: LOG_TARGET,
+            (_, true) => warn!(
                 %log_dir,
                 journal_dir = disk.log_dir.journal().journal_dir().map(|path| tracing::field::display(path.display())),
                 "the log directory flushes much more slowly than other brokers'; check or replace its disk"
             ),
-            (true, false) => tracing::info!(target: LOG_TARGET, %log_dir, "the log directory is no longer slow"),
+            (true, false) => info!(%log_dir, "the log directory is no longer slow"),
             (false, false) => {}
         }
     }

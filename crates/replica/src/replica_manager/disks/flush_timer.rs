@@ -7,12 +7,11 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::time::{Duration, Instant};
+use vltava_host::log::debug;
 use vltava_host::{fs, task};
 use vltava_replication::FlushTimes;
 
 use crate::replica_manager::jobs::tasks::Tasks;
-
-const LOG_TARGET: &str = "vltava_replica::replica_manager::flush_timer";
 
 const PROBE_FILE: &str = "vltava-flush-probe";
 
@@ -57,7 +56,7 @@ impl FlushTimer {
         tasks.spawn(async move {
             match task::blocking(move || probe(&path)).await {
                 Ok(()) => timer.on_flushed(began.elapsed()),
-                Err(error) => tracing::debug!(target: LOG_TARGET, %error, "could not probe a slow log directory"),
+                Err(error) => debug!(%error, "could not probe a slow log directory"),
             }
             *timer.probing_since.lock() = None;
         });

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::sleep;
+use vltava_host::log::{error, info};
 use vltava_host::task;
 use vltava_storage::{Copied, FutureLog};
 use vltava_types::{ErrorCode, TopicPartition};
@@ -23,8 +24,6 @@ use crate::quota::Quota;
 use crate::replica_manager::dynamic_config::DynamicConfig;
 use crate::replica_manager::hosted_partitions::HostedPartitions;
 use crate::replica_manager::jobs::tasks::Tasks;
-
-const LOG_TARGET: &str = "vltava_replica::replica_manager::moves";
 
 /// How often a move checks whether its full target has free space again.
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
@@ -120,7 +119,7 @@ impl LogMover {
         });
         in_progress.insert(id, Arc::clone(&log_move));
         drop(in_progress);
-        tracing::info!(target: LOG_TARGET, partition = %partition.name(), to = %path.display(), "moving the replica");
+        info!(partition = %partition.name(), to = %path.display(), "moving the replica");
         self.tasks.spawn(run(Arc::downgrade(self), partition, log_move));
         Ok(())
     }
@@ -132,8 +131,7 @@ impl LogMover {
                 let hosted = self.partitions.all().into_iter().find(|partition| partition.name().shortened() == name);
                 let resumed = hosted.map(|partition| self.start_move(partition.id(), disk.log_dir.path()));
                 if !matches!(resumed, Some(Ok(()))) {
-                    tracing::info!(
-                        target: LOG_TARGET,
+                    info!(
                         partition = %name,
                         "abandoned a move that a restart interrupted"
                     );
@@ -187,10 +185,10 @@ async fn run(mover: Weak<LogMover>, partition: Arc<Partition>, log_move: Arc<Mov
     let outcome = copy_and_switch(&mover, &partition, &log_move).await;
     let (from, to) = (source.log_dir.path().display(), log_move.target.log_dir.path().display());
     match outcome {
-        Ok(true) => tracing::info!(target: LOG_TARGET, partition = %partition.name(), %from, %to, "moved the replica"),
-        Ok(false) => tracing::info!(target: LOG_TARGET, partition = %partition.name(), %to, "the move was cancelled"),
+        Ok(true) => info!(partition = %partition.name(), %from, %to, "moved the replica"),
+        Ok(false) => info!(partition = %partition.name(), %to, "the move was cancelled"),
         Err(error) => {
-            tracing::error!(target: LOG_TARGET, partition = %partition.name(), %to, %error, "cannot move the replica");
+            error!(partition = %partition.name(), %to, %error, "cannot move the replica");
             match &error {
                 RelocationError::Offline => {}
                 RelocationError::Source(error) => drop(partition.on_read_error(error)),

@@ -9,6 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use vltava_host::fs;
+use vltava_host::log::{debug, warn};
 use vltava_metadata::{ClusterImage, ElectionState, PartitionImage};
 use vltava_protocol::batch::BatchHeader;
 use vltava_storage::{Redundancy, Salvage, SetAsideItem, SetAsideLimits, SetAsideReason, SetAsideStore, StorageError};
@@ -17,8 +18,6 @@ use vltava_types::{Offset, TopicPartition};
 use super::log_dirs::LogDirs;
 use crate::replica_manager::hosted_partitions::HostedPartitions;
 use crate::replica_manager::local_broker::LocalBroker;
-
-const LOG_TARGET: &str = "vltava_replica::replica_manager::set_aside";
 
 const MAX_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -133,9 +132,8 @@ impl SetAsideSweeper {
             let swept = store.and_then(|store| store.sweep(elapsed, self.limits(directory), redundancy_of));
             if let Err(error) = swept {
                 // The disk stays online: the item may merely belong to another user.
-                tracing::warn!(
+                warn!(
                     name: "every-30-seconds",
-                    target: LOG_TARGET,
                     %error,
                     "cannot apply the limits of set-aside data"
                 );
@@ -217,7 +215,7 @@ impl SetAsideSweeper {
             Ok(Some(Extent { first_offset, last })) => (first_offset, last.partition_leader_epoch, last.last_offset()),
             Ok(None) => return true,
             Err(error) => {
-                tracing::debug!(target: LOG_TARGET, %error, "cannot read set-aside data, so it counts as a last copy");
+                debug!(%error, "cannot read set-aside data, so it counts as a last copy");
                 return false;
             }
         };
@@ -250,9 +248,8 @@ impl SetAsideSweeper {
             && !is_marked
             && let Err(error) = fs::write_atomically(&marker, b"")
         {
-            tracing::warn!(
+            warn!(
                 name: "every-30-seconds",
-                target: LOG_TARGET,
                 path = %marker.display(),
                 %error,
                 "cannot mark set-aside data as a last copy"

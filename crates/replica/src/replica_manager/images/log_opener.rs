@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use vltava_host::log::{error, info, warn};
 use vltava_host::{fs, task};
 use vltava_metadata::balancer::{CORDONED_LOG_DIRS, Settings};
 use vltava_metadata::{ClusterImage, ElectionState};
@@ -28,8 +29,6 @@ use crate::replica_manager::hosted_partitions::{HostedPartitions, NotOpened, Off
 use crate::replica_manager::local_broker::LocalBroker;
 use crate::replica_manager::startup::loading::{FoundLogs, add_or_resolve_duplicate};
 use crate::replica_manager::startup::topic_recorder::TopicRecorder;
-
-const LOG_TARGET: &str = "vltava_replica::replica_manager::log_opener";
 
 /// How many logs are created concurrently.
 const CREATE_THREADS: usize = 4;
@@ -303,8 +302,7 @@ impl LogOpener {
         let partition = self.new_partition(replica, log, high_watermark, &log_dir)?;
         partition.set_stale(is_stale);
         if is_reset {
-            tracing::warn!(
-                target: LOG_TARGET,
+            warn!(
                 partition = %partition.name(),
                 "the log is lost; fetching it again from the leader"
             );
@@ -327,7 +325,7 @@ impl LogOpener {
         let disk = disk.ok_or(NotOpened::Unusable)?;
         match disk.log_dir.load_again(&failure, Arc::clone(&replica.config.log)) {
             Ok(log) => {
-                tracing::info!(target: LOG_TARGET, partition = %name, "opened the log now that there is space");
+                info!(partition = %name, "opened the log now that there is space");
                 add_or_resolve_duplicate(self.found.lock().as_mut().ok_or(replica.not_created())?, log);
                 Ok(())
             }
@@ -381,9 +379,8 @@ impl LogOpener {
         };
         match action_for(cause, *is_leader_candidate) {
             MissingLogAction::StayOffline => {
-                tracing::error!(
+                error!(
                     name: "until-repaired",
-                    target: LOG_TARGET,
                     partition = %name, ?cause, is_leader_candidate, "the replica is offline: it has no log"
                 );
                 let cause = match self.absent.lock().get(name) {
@@ -441,9 +438,8 @@ impl LogOpener {
         self.partitions.record_cause(replica.id, OfflineCause::of(error));
         let is_retry = matches!(self.partitions.why_not_opened(replica.id), Some(NotOpened::NotCreated { .. }));
         if !is_retry {
-            tracing::error!(
+            error!(
                 name: "until-repaired",
-                target: LOG_TARGET,
                 partition = %replica.name,
                 %error,
                 "cannot create the log"

@@ -8,14 +8,13 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use vltava_host::log::{error, info, warn};
 use vltava_host::{clock, task};
 use vltava_storage::{Log, PartitionName, Removal, StorageError};
 
 use crate::disk::Disk;
 use crate::replica_manager::disks::log_dirs::LogDirs;
 use crate::replica_manager::startup::unclaimed::Disposal;
-
-const LOG_TARGET: &str = "vltava_replica::replica_manager::log_remover";
 
 /// A batch ends after this many logs or this time, so that the image task can look for a newer image.
 const REMOVE_BATCH: usize = 256;
@@ -117,8 +116,7 @@ impl LogRemover {
         for disk in self.log_dirs.healthy_disks() {
             let on_disk = logs.extract_if(.., |unwanted| Arc::ptr_eq(&unwanted.disk, disk));
             if let Err(error) = disk.log_dir.delete_all(on_disk.map(|unwanted| unwanted.log), clock::now()) {
-                tracing::error!(
-                    target: LOG_TARGET,
+                error!(
                     log_dir = %disk.log_dir.path().display(),
                     %error,
                     "cannot delete all unwanted logs"
@@ -143,8 +141,7 @@ fn remove(mut logs: Vec<UnwantedLog>, deadline: Option<Instant>) -> Batch {
     while let Some(disk) = logs.first().map(|unwanted| Arc::clone(&unwanted.disk)) {
         let on_disk = logs.extract_if(.., |unwanted| Arc::ptr_eq(&unwanted.disk, &disk)).collect();
         if let Err(error) = remove_from(&disk, on_disk, deadline, &mut batch) {
-            tracing::error!(
-                target: LOG_TARGET,
+            error!(
                 log_dir = %disk.log_dir.path().display(), %error, is_disk_full = error.is_full(),
                 "cannot remove logs"
             );
@@ -179,15 +176,12 @@ fn add_to(removal: &mut Removal<'_>, unwanted: UnwantedLog) -> Option<UnwantedLo
     let UnwantedLog { partition, log, disk, disposal } = &unwanted;
     let removed = match disposal {
         Disposal::SetAside(reason) => removal.set_aside_as(log, *reason).map(drop),
-        Disposal::Delete => removal
-            .delete(log, clock::now())
-            .map(|()| tracing::info!(target: LOG_TARGET, %partition, "deleted the replica")),
+        Disposal::Delete => removal.delete(log, clock::now()).map(|()| info!(%partition, "deleted the replica")),
     };
     if let Err(error) = &removed {
         if error.is_full() {
-            tracing::warn!(
+            warn!(
                 name: "every-second",
-                target: LOG_TARGET,
                 %partition,
                 %error,
                 "cannot delete the log yet; will retry"
@@ -195,7 +189,7 @@ fn add_to(removal: &mut Removal<'_>, unwanted: UnwantedLog) -> Option<UnwantedLo
             return Some(unwanted);
         }
         disk.on_error(error);
-        tracing::error!(target: LOG_TARGET, %partition, %error, "cannot delete the log");
+        error!(%partition, %error, "cannot delete the log");
     }
     None
 }

@@ -15,6 +15,7 @@ use futures::FutureExt as _;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
+use vltava_host::log::error;
 use vltava_host::schedule::Job;
 use vltava_host::task::JoinHandle;
 use vltava_host::{clock, task};
@@ -29,8 +30,6 @@ use crate::replica_manager::dynamic_config::DynamicConfig;
 use crate::replica_manager::hosted_partitions::HostedPartitions;
 use pass::{Outcome, clean};
 pub use status::CleanerStatus;
-
-const LOG_TARGET: &str = "vltava_replica::replica_manager::cleaner";
 
 /// A log that lacks space is tried again after this many backoffs even if the disk has no more space. Later records may
 /// have made its cleaned segment smaller. Each attempt reads the log.
@@ -115,9 +114,8 @@ impl LogCleaner {
                     let cleaning = AssertUnwindSafe(cleaning).catch_unwind().await;
                     // A pass that sent no outcome would occupy its cleaner thread forever.
                     let outcome = cleaning.unwrap_or_else(|_| {
-                        tracing::error!(
+                        error!(
                             name: "until-compacted",
-                            target: LOG_TARGET,
                             partition = %partition.name(), "the log cannot be compacted: the cleaner panicked"
                         );
                         Outcome::Uncleanable
@@ -154,9 +152,8 @@ impl LogCleaner {
 /// Logs a failure to remove deleted files.
 fn report_removal(partition: &Partition, outcome: Result<(), StorageError>) {
     if let Err(error) = outcome {
-        tracing::error!(
+        error!(
             name: "every-30-seconds",
-            target: LOG_TARGET,
             partition = %partition.name(), %error, is_disk_full = error.is_full(),
             "removing deleted files failed"
         );

@@ -8,14 +8,13 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
+use vltava_host::log::{info, warn};
 use vltava_metadata::Endpoint;
 use vltava_peer::client::{FIRST_CALL_TIMEOUT, NodeAddress};
 use vltava_types::BrokerId;
 
 use crate::cluster_clock::{ClusterClock, MAX_READING_AGE_MS, NOTHING_EXPIRED, OtherClocks, TOLERANCE_MS, has_jumped};
 use crate::replica_manager::local_broker::LocalBroker;
-
-const LOG_TARGET: &str = "vltava_replica::replica_manager::clock_monitor";
 
 const INTERVAL: Duration = Duration::from_secs(10);
 /// The interval until two other clocks have been read, which are needed to outvote one, and while the
@@ -202,22 +201,17 @@ impl ClockMonitor {
             return;
         }
         match state {
-            State::Right => tracing::info!(target: LOG_TARGET, "this broker relies on its own clock again"),
-            State::Skewed => tracing::warn!(
-                target: LOG_TARGET,
+            State::Right => info!("this broker relies on its own clock again"),
+            State::Skewed => warn!(
                 ahead_ms = time.skew_ms,
                 "this broker's clock differs from the other nodes'; data expires by the earlier time. Synchronize the clocks"
             ),
-            State::Unconfirmed if time.awaits_reading => tracing::warn!(
-                target: LOG_TARGET,
+            State::Unconfirmed if time.awaits_reading => warn!(
                 "no other node has reported its clock; nothing expires until one does, and LogAppendTime topics reject \
                  writes. Start another node, or remove retired brokers with `kafka-cluster unregister`"
             ),
             State::Unconfirmed => {
-                tracing::warn!(
-                    target: LOG_TARGET,
-                    "no other node has reported its clock; nothing expires until one does"
-                )
+                warn!("no other node has reported its clock; nothing expires until one does")
             }
         }
     }

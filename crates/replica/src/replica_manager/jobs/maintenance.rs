@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use tokio::sync::watch;
+use vltava_host::log::error;
 use vltava_host::{clock, events, task};
 use vltava_metadata::ClusterImage;
 use vltava_replication::Durability;
@@ -16,8 +17,6 @@ use crate::replica_manager::disks::log_dirs::LogDirs;
 use crate::replica_manager::dynamic_config::DynamicConfig;
 use crate::replica_manager::hosted_partitions::HostedPartitions;
 use crate::replica_manager::local_broker::LocalBroker;
-
-const LOG_TARGET: &str = "vltava_replica::replica_manager::maintenance";
 
 pub(crate) struct Maintenance {
     broker: Arc<LocalBroker>,
@@ -147,9 +146,8 @@ impl Maintenance {
 /// Logs a failure. Returns whether retention has succeeded.
 fn report_retention(partition: &Partition, outcome: Result<(), StorageError>) -> bool {
     let Err(error) = outcome else { return true };
-    tracing::error!(
+    error!(
         name: "every-5-minutes",
-        target: LOG_TARGET,
         partition = %partition.name(), %error, is_disk_full = error.is_full(),
         "retention failed"
     );

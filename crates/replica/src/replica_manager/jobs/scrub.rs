@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use vltava_config::BrokerConfig;
+use vltava_host::log::info;
 use vltava_host::schedule::Scheduler;
 use vltava_host::{clock, task};
 use vltava_metadata::ClusterImage;
@@ -18,8 +19,6 @@ use crate::partition::Partition;
 use crate::quota::Quota;
 use crate::replica_manager::hosted_partitions::HostedPartitions;
 use crate::replica_manager::local_broker::LocalBroker;
-
-const LOG_TARGET: &str = "vltava_replica::replica_manager::scrub";
 
 /// Half of what a basic cloud volume allows.
 const MAX_DEFAULT_BYTES_PER_SECOND: f64 = (64 << 20) as f64;
@@ -86,7 +85,7 @@ impl Scrubber {
             }
             if let Round { segments: segments @ 1.., bytes, corrupt, .. } = round {
                 let seconds = started.elapsed().as_secs();
-                tracing::info!(target: LOG_TARGET, segments, bytes, corrupt, seconds, "scrubbed closed segments");
+                info!(segments, bytes, corrupt, seconds, "scrubbed closed segments");
                 task::blocking(move || scrubber.progress.save()).await;
             }
             job.succeed_if(is_complete);

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::time::{Duration, Instant};
 use vltava_host::events::emit;
+use vltava_host::log::{debug, warn};
 use vltava_metadata::controller::ControllerResponse;
 use vltava_metadata::features::CONTROLLER_VERSION;
 use vltava_replication::IsrProposal;
@@ -14,8 +15,6 @@ use vltava_types::{ErrorCode, TopicPartition};
 use crate::replica_manager::hosted_partitions::HostedPartitions;
 use crate::replica_manager::local_broker::LocalBroker;
 use crate::{events, isr};
-
-const LOG_TARGET: &str = "vltava_replica::replica_manager::handover";
 
 /// An unanswered request is not sent again as it is, because its reason may have passed.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -44,9 +43,8 @@ impl Handovers {
         let request = isr::request(self.broker.id(), self.broker.epoch(), partitions);
         let response = self.broker.controller.call(request, Instant::now() + CALL_TIMEOUT).await;
         let Ok(ControllerResponse::AlterPartitions(Ok(outcomes))) = response else {
-            tracing::warn!(
+            warn!(
                 name: "every-30-seconds",
-                target: LOG_TARGET,
                 reason,
                 "the controller did not decide a handover; this broker keeps its leaderships"
             );
@@ -62,7 +60,7 @@ impl Handovers {
             let topic = image.topic_name(id.topic_id).unwrap_or_default();
             event = event.with_topic(topic, [id.partition]);
             let partition = format!("{topic}-{}", id.partition);
-            tracing::debug!(target: LOG_TARGET, %partition, "handed over the leadership: {reason}");
+            debug!(%partition, "handed over the leadership: {reason}");
         }
         if !event.topics.is_empty() {
             emit(event);

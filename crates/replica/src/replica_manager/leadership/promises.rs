@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, sleep_until};
+use vltava_host::log::debug;
 use vltava_metadata::features::CONTROLLER_VERSION;
 use vltava_metadata::{ClusterImage, Endpoint};
 use vltava_peer::client::NodeAddress;
@@ -17,8 +18,6 @@ use vltava_types::{BrokerId, LeaderEpoch, TopicPartition, mutation};
 use super::isolation::until_heartbeats_are_late;
 use crate::partition::PartitionContext;
 use crate::replica_manager::local_broker::LocalBroker;
-
-const LOG_TARGET: &str = "vltava_replica::replica_manager::promises";
 
 /// The `controller.version` from which brokers give promises.
 const FIRST_LEVEL: i16 = 3;
@@ -102,7 +101,7 @@ async fn ask(context: &PartitionContext, client: Arc<Client>, cluster_id: String
                 known.unwrap_or_else(|| Leaderships::new(offset, response.is_fenced, response.leaderships));
             context.held_promises.write().on_promised(recipient, leaderships, asked_at_ms);
         }
-        Err(error) => tracing::debug!(target: LOG_TARGET, broker = %recipient, %error, "a broker gave no promise"),
+        Err(error) => debug!(broker = %recipient, %error, "a broker gave no promise"),
     }
     sleep_until(next).await;
     recipient

@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 
 use tokio::time::{Duration, Instant, sleep};
+use vltava_host::log::warn;
 use vltava_replication::Succession;
 use vltava_types::{BrokerId, TopicPartition};
 
 use crate::replica_manager::hosted_partitions::HostedPartitions;
-
-const LOG_TARGET: &str = "vltava_replica::replica_manager::succession";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -34,8 +33,7 @@ pub(crate) async fn wait_for_followers(hosted: &HostedPartitions, limit: Duratio
         Succession::Any => None,
         Succession::Only(follower) => Some((partition.id(), follower)),
         Succession::Incomplete(follower) => {
-            tracing::warn!(
-                target: LOG_TARGET,
+            warn!(
                 partition = %partition.name(),
                 "no follower has caught up within {limit:?}; this broker will set aside the acks=1 records that they lack"
             );

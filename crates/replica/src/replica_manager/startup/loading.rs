@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use vltava_host::clock;
+use vltava_host::log::{error, info, warn};
 use vltava_host::task::{self, JoinHandle};
 use vltava_storage::{
     LoadFailure, LoadedLog, LogDir, LogManager, PartitionName, RecoveryReport, SetAsideReason, StorageError, is_newer,
@@ -17,8 +18,6 @@ use vltava_types::{BrokerEpoch, DirectoryId, TopicId};
 
 use crate::replica_manager::images::absent::Absent;
 use crate::replica_manager::local_broker::LocalBroker;
-
-const LOG_TARGET: &str = "vltava_replica::replica_manager::loading";
 
 /// The logs that start-up loaded. The key includes the topic id, because a directory that was offline may return with
 /// the log of a deleted topic of the same name.
@@ -65,9 +64,8 @@ pub(crate) async fn load_all(broker: &Arc<LocalBroker>, logs: &LogManager) -> Re
                     add_or_resolve_duplicate(&mut loaded.found, log);
                 }
                 for failure in failures {
-                    tracing::error!(
+                    error!(
                         name: "until-repaired",
-                        target: LOG_TARGET,
                         partition = %failure.partition, error = %failure.error, "log cannot be opened"
                     );
                     epochs.insert(BrokerEpoch::NONE);
@@ -80,9 +78,8 @@ pub(crate) async fn load_all(broker: &Arc<LocalBroker>, logs: &LogManager) -> Re
             // The limit applies to the process. This directory has not failed, and the others would hit the same limit.
             Err(error @ StorageError::TooManyFiles { .. }) => return Err(error),
             Err(error) => {
-                tracing::error!(
+                error!(
                     name: "has-own-check",
-                    target: LOG_TARGET,
                     log_dir = %log_dir.path().display(), %error, "log directory failed"
                 );
                 epochs.insert(BrokerEpoch::NONE);
@@ -102,8 +99,7 @@ pub(crate) async fn load_all(broker: &Arc<LocalBroker>, logs: &LogManager) -> Re
         loaded.previous_broker_epoch = epochs.pop_first().expect("the set has one epoch");
     }
     loaded.last_broker_epoch = last_broker_epoch(&loaded.found);
-    tracing::info!(
-        target: LOG_TARGET,
+    info!(
         partitions = loaded.found.len(), previous_broker_epoch = %loaded.previous_broker_epoch, "logs are open"
     );
     Ok(loaded)
@@ -138,9 +134,8 @@ async fn load_directory(
 fn check_for_new_loss(log: &LoadedLog) -> bool {
     let (verdict, RecoveryReport { lost_below, hole_from, .. }) = (log.verdict(), &log.recovery);
     if let Some(cause) = verdict.corrupt {
-        tracing::error!(
+        error!(
             name: "until-replicated",
-            target: LOG_TARGET,
             partition = %log.partition, ?cause, ?lost_below, ?hole_from, "the disk has lost records"
         );
     }
@@ -153,9 +148,8 @@ fn report_lost_logs(loaded: &Loaded) {
     let found: BTreeSet<&PartitionName> = loaded.found.keys().map(|(name, _)| name).collect();
     let is_lost = |(name, absent): &(&PartitionName, &Absent)| matches!(absent, Absent::Lost) && !found.contains(name);
     for (partition, _) in loaded.absent.iter().filter(is_lost) {
-        tracing::error!(
+        error!(
             name: "until-repaired",
-            target: LOG_TARGET,
             %partition,
             "the directory of a replica is missing"
         );
@@ -172,8 +166,7 @@ pub(crate) fn add_or_resolve_duplicate(found: &mut FoundLogs, log: LoadedLog) {
     };
     let name = &key.0;
     let (newer, older) = if is_newer(&log.as_duplicate(), &other.as_duplicate()) { (log, other) } else { (other, log) };
-    tracing::warn!(
-        target: LOG_TARGET,
+    warn!(
         partition = %name, used = %newer.log.directory().display(), left = %older.log.directory().display(),
         "found two logs of the same partition"
     );
@@ -187,7 +180,7 @@ pub(crate) fn add_or_resolve_duplicate(found: &mut FoundLogs, log: LoadedLog) {
         older.log_dir.set_aside_directory(&directory, reason).map(drop)
     };
     if let Err(error) = removed {
-        tracing::error!(target: LOG_TARGET, partition = %name, %error, "cannot remove the duplicate log");
+        error!(partition = %name, %error, "cannot remove the duplicate log");
     }
     found.insert(key, newer);
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
+use vltava_host::log::warn;
 use vltava_host::task;
 use vltava_metadata::ClusterImage;
 use vltava_storage::{HostedTopics, LogDir};
@@ -15,8 +16,6 @@ use vltava_types::{BrokerId, DirectoryId, TopicId};
 use super::unclaimed::continues;
 use crate::replica_manager::disks::log_dirs::{LogDirs, report_to_disk};
 use crate::replica_manager::hosted_partitions::{HostedPartitions, NotOpened};
-
-const LOG_TARGET: &str = "vltava_replica::replica_manager::topic_recorder";
 
 /// Recording visits every partition, so it is limited to this fraction of the time.
 const TIME_DIVISOR: u32 = 20;
@@ -62,8 +61,7 @@ impl TopicRecorder {
             let recorded = || self.at_start(&disk.log_dir)?.last_change;
             let followed = if before.brokers.is_empty() { recorded() } else { before.lineage.last() };
             if followed.is_some_and(|change| image.lineage.has_forgotten(change)) {
-                tracing::warn!(
-                    target: LOG_TARGET,
+                warn!(
                     log_dir = %disk.log_dir.path().display(),
                     "the metadata is older than this directory, as after a restore; records that it lacks will be set aside"
                 );

@@ -11,11 +11,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use vltava_host::fs;
+use vltava_host::log::debug;
 
 use crate::StorageError;
 use crate::error::AtPath;
-
-const LOG_TARGET: &str = "vltava_storage::tail::budget";
 
 pub(crate) const RESERVE_FILE: &str = "vltava-write-reserve";
 
@@ -108,7 +107,7 @@ impl Budget {
         match fs::allocate(&path, RESERVE_BYTES) {
             Ok(()) => self.has_reserve.store(true, Ordering::Release),
             Err(error) => {
-                tracing::debug!(target: LOG_TARGET, path = %path.display(), %error, "cannot create the write reserve");
+                debug!(path = %path.display(), %error, "cannot create the write reserve");
                 // Otherwise the next start removes it.
                 let _ = fs::remove_file(&*path);
             }

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use vltava_host::log::warn;
 use vltava_replication::EpochCache;
 use vltava_types::Offset;
 
@@ -14,8 +15,6 @@ use crate::StorageError;
 use crate::error::none_if_corrupt;
 use crate::segment::Segment;
 use crate::segment::scan::{Scan, ScannedBatch};
-
-const LOG_TARGET: &str = "vltava_storage::recovery::epoch_check";
 
 impl Recovery<'_> {
     /// Discards the checkpointed epochs if the batches show that they are wrong. Returns the offset of a single batch
@@ -41,8 +40,7 @@ impl Recovery<'_> {
                 probes.extend([base_offset.plus(-1), end_offset]);
             }
             if is_split || contradicted.len() > 1 {
-                tracing::warn!(
-                    target: LOG_TARGET,
+                warn!(
                     log = %self.directory.display(),
                     "rebuilding leader epochs that contradict the batches"
                 );

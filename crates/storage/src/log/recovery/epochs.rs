@@ -4,6 +4,7 @@
 //! epochs. Batch headers are complete, but the CRC does not cover their epoch field. Recovery compares the two, and
 //! repairs a header that contradicts the checkpoint.
 
+use vltava_host::log::warn;
 use vltava_protocol::batch::BatchHeader;
 use vltava_replication::{EpochCache, EpochEntry};
 use vltava_types::{LeaderEpoch, Offset};
@@ -14,8 +15,6 @@ use crate::error::none_if_corrupt;
 use crate::segment::Segment;
 use crate::segment::scan::{Scan, ScannedBatch};
 use crate::state::epoch_checkpoint::{EpochCheckpoint, EpochsVersion};
-
-const LOG_TARGET: &str = "vltava_storage::recovery::epochs";
 
 /// The initial values of a log's epoch version: one for the contents of the checkpoint, and a later one for the result
 /// of recovery.
@@ -53,8 +52,7 @@ impl Recovery<'_> {
         let BatchHeader { partition_leader_epoch: found, base_offset, .. } = batch.header;
         let written = self.original_epoch(segment, batch)?;
         if found != written {
-            tracing::warn!(
-                target: LOG_TARGET,
+            warn!(
                 segment = %segment.path().display(), offset = %base_offset, %found, %written,
                 "repaired the corrupt leader epoch of a batch"
             );

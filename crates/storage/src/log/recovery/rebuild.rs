@@ -11,6 +11,7 @@
 //!   the whole segment.
 //! - An offset index entry below the recovery point is written only after the time index up to it has been synced.
 
+use vltava_host::log::warn;
 use vltava_protocol::batch::BatchHeader;
 use vltava_types::Offset;
 
@@ -19,8 +20,6 @@ use crate::StorageError;
 use crate::segment::Segment;
 use crate::segment::index::OffsetEntry;
 use crate::segment::scan::{Scan, ScannedBatch};
-
-const LOG_TARGET: &str = "vltava_storage::recovery::rebuild";
 
 impl Recovery<'_> {
     /// Verifies every batch that may not have been flushed, and rebuilds the indexes. `next` is the base offset of the
@@ -189,8 +188,7 @@ impl<'a> IndexRebuild<'a> {
     ) -> Result<(), StorageError> {
         match write(self) {
             Err(error) if error.is_full() => {
-                tracing::warn!(
-                    target: LOG_TARGET,
+                warn!(
                     segment = %self.segment.path().display(),
                     "no free space to rebuild the indexes of a segment"
                 );

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
+use vltava_host::log::warn;
 use vltava_types::Offset;
 
 use super::producers::{LoadedProducers, load_producers};
@@ -12,8 +13,6 @@ use crate::StorageError;
 use crate::error::ignore_if_full;
 use crate::segment::Segment;
 use crate::segment::transaction_index::{TransactionIndexFiles, entries_of};
-
-const LOG_TARGET: &str = "vltava_storage::recovery::transactions";
 
 /// Combines the transaction indexes at `base_offsets` with the aborts that the producer replay in `loaded` found. If
 /// the indexes do not match their checksums, replays the whole log and adds any corruption that it finds to `loaded`.
@@ -31,8 +30,7 @@ pub(super) fn load_aborted(
         stored.append(&mut loaded.aborted);
         stored
     } else {
-        tracing::warn!(
-            target: LOG_TARGET,
+        warn!(
             log = %directory.display(),
             "rebuilding transaction indexes that do not match their checksums"
         );

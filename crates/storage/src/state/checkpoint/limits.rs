@@ -10,13 +10,12 @@
 use std::path::PathBuf;
 
 use vltava_host::fs;
+use vltava_host::log::error;
 use vltava_types::Uuid;
 
 use super::{OffsetCheckpoint, Offsets, parse, print};
 use crate::StorageError;
 use crate::error::{AtPath, ignore_if_full};
-
-const LOG_TARGET: &str = "vltava_storage::checkpoint::limits";
 
 #[derive(Debug)]
 pub(super) struct Limits {
@@ -34,8 +33,7 @@ impl OffsetCheckpoint {
         let offsets = self.offsets.get_mut();
         let exceeded = last_start_id.and_then(read).filter(|limits| exceeds(offsets, limits));
         if let Some(limits) = &exceeded {
-            tracing::error!(
-                target: LOG_TARGET,
+            error!(
                 checkpoint = %self.path.display(), limits = %path.display(),
                 "a checkpoint file or its limits are damaged; using the lower offsets"
             );

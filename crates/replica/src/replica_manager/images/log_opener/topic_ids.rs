@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use vltava_host::log::{error, warn};
 use vltava_metadata::ClusterImage;
 use vltava_replication::LogOffsets;
 use vltava_replication::integrity::{LogView, ReplicaIntegrity};
@@ -19,8 +20,6 @@ use crate::replica_manager::images::log_remover::UnwantedLog;
 use crate::replica_manager::images::roles::discard_policy;
 use crate::replica_manager::startup::unclaimed::{Disposal, disposal};
 
-const LOG_TARGET: &str = "vltava_replica::replica_manager::log_opener::topic_ids";
-
 impl LogOpener {
     /// Passes the logs that the first image did not claim to the remover.
     pub fn discard_unclaimed(&self, image: &ClusterImage) {
@@ -29,8 +28,7 @@ impl LogOpener {
             match self.disposal_of(&found, image) {
                 Some(disposal) => self.discard(found, disposal),
                 None => {
-                    tracing::warn!(
-                        target: LOG_TARGET,
+                    warn!(
                         path = %found.log.directory().display(),
                         "ignoring a copy of another partition's directory"
                     )
@@ -56,9 +54,8 @@ impl LogOpener {
                 let directory = other.log.directory().to_owned();
                 let reason = format!("partition.metadata does not have the topic's id {}", replica.id.topic_id);
                 let error = StorageError::Foreign { path: directory.clone(), reason };
-                tracing::error!(
+                error!(
                     name: "until-repaired",
-                    target: LOG_TARGET,
                     partition = %name,
                     %error,
                     "log cannot be opened"
@@ -80,9 +77,8 @@ impl LogOpener {
                 _ => SetAsideReason::UnknownTopicId,
             };
             if let Err(error) = log_dir.set_aside_directory(&log_dir.path().join(name.to_string()), reason) {
-                tracing::error!(
+                error!(
                     name: "until-repaired",
-                    target: LOG_TARGET,
                     partition = %name,
                     %error,
                     "cannot set a log aside"
@@ -119,8 +115,7 @@ impl LogOpener {
         match replica.sole_in {
             Some(epoch) if is_own => match log_dir.adopt(name, topic_id, epoch, Arc::clone(&replica.config.log)) {
                 Ok(adopted) => {
-                    tracing::warn!(
-                        target: LOG_TARGET,
+                    warn!(
                         partition = %name,
                         %topic_id,
                         "restored the topic id of the only complete log"
@@ -129,9 +124,8 @@ impl LogOpener {
                     return Some(adopted);
                 }
                 Err(error) => {
-                    tracing::error!(
+                    error!(
                         name: "until-repaired",
-                        target: LOG_TARGET,
                         partition = %name,
                         %error,
                         "cannot adopt the log; {copy}"
@@ -139,15 +133,13 @@ impl LogOpener {
                     self.log_dirs.disk_of(log_dir)?.on_error(&error);
                 }
             },
-            Some(_) => tracing::error!(
+            Some(_) => error!(
                 name: "until-repaired",
-                target: LOG_TARGET,
                 partition = %name,
                 "the only complete log {problem}. {condition}, run `{command} \
                  --topic-id={topic_id}` and restart the broker. Otherwise {copy}"
             ),
-            None => tracing::warn!(
-                target: LOG_TARGET,
+            None => warn!(
                 partition = %name,
                 "the log {problem}, and is fetched again once another replica leads. If none can, {copy}"
             ),

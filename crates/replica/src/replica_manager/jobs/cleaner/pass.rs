@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use tokio::time::Instant;
+use vltava_host::log::{debug, error, info};
 use vltava_host::{clock, task};
 use vltava_storage::{CleaningError, CleaningPass, CleaningStats, CleaningStep, PacedJob};
 
@@ -13,8 +14,6 @@ use crate::disk::CleanerSpace;
 use crate::partition::{AfterFailure, Partition};
 use crate::quota::Quota;
 use crate::replica_manager::hosted_partitions::HostedPartitions;
-
-const LOG_TARGET: &str = "vltava_replica::replica_manager::cleaner::pass";
 
 /// How a pass ended.
 pub(super) enum Outcome {
@@ -67,8 +66,7 @@ pub(super) async fn clean(
             }
             Ok(Progress::Done) => {
                 let stats = pass.stats();
-                tracing::info!(
-                    target: LOG_TARGET,
+                info!(
                     partition = %partition.name(), keys = stats.keys, bytes_before = stats.bytes_before,
                     bytes_after = stats.bytes_after, elapsed = ?started.elapsed(), "compacted the log"
                 );
@@ -78,9 +76,8 @@ pub(super) async fn clean(
                 let outcome = abandon(pass, Outcome::NoSpace(bytes)).await;
                 space.set_used(0);
                 let missing_mib = bytes.saturating_sub(space.disk().room.for_cleaner()).div_ceil(1 << 20).max(1);
-                tracing::error!(
+                error!(
                     name: "until-compacted",
-                    target: LOG_TARGET,
                     partition = %partition.name(), log_dir = %space.disk().log_dir.path().display(),
                     "the log cannot be compacted until its disk has {missing_mib} MiB more free space"
                 );
@@ -90,9 +87,8 @@ pub(super) async fn clean(
             Err(error) => {
                 let after = partition.on_cleaning_failed(&error);
                 if after == AfterFailure::Uncleanable {
-                    tracing::error!(
+                    error!(
                         name: "until-compacted",
-                        target: LOG_TARGET,
                         partition = %partition.name(), %error,
                         "the log cannot be compacted and grows until this is resolved"
                     );
@@ -161,7 +157,7 @@ fn step(partition: &Partition, pass: &mut CleaningPass) -> Result<Progress, Clea
 async fn abandon(pass: CleaningPass, outcome: Outcome) -> Outcome {
     // If this fails, the files are removed when the log is next opened.
     if let Err(error) = task::blocking(move || pass.abandon()).await {
-        tracing::debug!(target: LOG_TARGET, %error, "cannot remove the files of an abandoned compaction");
+        debug!(%error, "cannot remove the files of an abandoned compaction");
     }
     outcome
 }
