@@ -21,8 +21,6 @@ fn commit_from_environment() -> Option<String> {
 }
 
 fn commit_from_git() -> Option<String> {
-    // The simulator builds the library without the binary. A new commit must not recompile the simulator.
-    env::var_os("CARGO_FEATURE_BINARY")?;
     // Sources that were unpacked inside another repository must not take its commit.
     if git(&["rev-parse", "--show-prefix"])? != "crates/vltava/" {
         return None;

@@ -96,6 +96,14 @@ impl Unit {
     }
 }
 
+/// Parses an option that is a plain number of `unit`, or has its own unit. It must be at least `minimum`.
+pub fn quantity<T: TryFrom<i64>>(unit: Unit, minimum: i64) -> impl Fn(&str) -> Result<T, String> + Clone {
+    move |text| match unit.parse(text).map_err(|error| error.to_string())? {
+        number if number < minimum => Err(format!("the minimum is {minimum}")),
+        number => number.try_into().map_err(|_| "the value is too large".to_owned()),
+    }
+}
+
 /// Milliseconds. Only 0 needs no unit, and months and years have no fixed length.
 pub fn parse_duration(text: &str) -> Result<i64, Invalid> {
     let exact = |span: Span| {

@@ -4,6 +4,8 @@ pub mod advice;
 pub mod local_cluster;
 mod plaintext;
 pub mod probe;
+#[doc(hidden)]
+pub mod ready;
 mod refused;
 
 use std::collections::BTreeMap;

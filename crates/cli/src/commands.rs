@@ -42,7 +42,8 @@ mod users;
 use std::io;
 
 use clap::Subcommand;
-use vltava_admin::units::{self, Unit};
+use vltava_admin::units;
+pub use vltava_admin::units::quantity;
 
 use crate::console::Console;
 use crate::install_links::{self, InstallLinks};
@@ -210,12 +211,4 @@ fn config(text: &str) -> Result<(String, String), String> {
     let (name, value) = pair(text)?;
     let value = units::config_value(&name, &value).map_err(|error| error.to_string())?;
     Ok((name, value))
-}
-
-/// Parses an option that is a plain number of `unit`, or has its own unit. It must be at least `minimum`.
-pub fn quantity<T: TryFrom<i64>>(unit: Unit, minimum: i64) -> impl Fn(&str) -> Result<T, String> + Clone {
-    move |text| match unit.parse(text).map_err(|error| error.to_string())? {
-        number if number < minimum => Err(format!("the minimum is {minimum}")),
-        number => number.try_into().map_err(|_| "the value is too large".to_owned()),
-    }
 }

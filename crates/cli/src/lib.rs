@@ -15,7 +15,6 @@ pub mod commands;
 mod compat;
 pub mod console;
 mod error;
-pub mod formatted;
 mod ignored_configs;
 mod input;
 pub mod install_links;
@@ -25,8 +24,6 @@ mod performance;
 mod place;
 mod profiles;
 mod progress;
-pub mod properties;
-pub mod providers;
 pub mod settings_file;
 mod signals;
 pub mod text_file;
@@ -36,6 +33,7 @@ mod writer;
 pub mod zookeeper;
 
 use vltava_admin::{acl_names, failures, lookup, losses, time};
+pub use vltava_properties::{self as properties, formatted, providers};
 
 #[allow(deprecated, reason = "exports the aliases at their released paths")]
 pub use compat::{connect, people};

@@ -13,7 +13,6 @@ mod plugins;
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::Context as _;
 use axum::extract::State;
@@ -21,11 +20,12 @@ use axum::routing::{get, post, put};
 use axum::{Json, Router, middleware};
 use http::{StatusCode, Uri};
 use hyper::service::{Service as _, service_fn};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use serde_json::{Value, json};
-use vltava_host::net::slots::Slots;
+use vltava_host::net::slots::Slot;
 use vltava_host::{net, task};
+use vltava_security::http_server;
 
 use crate::worker::distributed::Route;
 use crate::worker::rest_config::{CREDENTIALS, RestConfig};
@@ -37,8 +37,6 @@ pub use log_levels::SetLogFilter;
 
 /// A further connection replaces the oldest one that has no request in progress.
 const MAX_CONNECTIONS: usize = 128;
-
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// A bound listener for a worker.
 pub struct Server {
@@ -85,13 +83,7 @@ impl Server {
 
 async fn accept(listener: &net::TcpListener, router: Router) -> io::Result<()> {
     tracing::info!("the REST API listens on http://{}", listener.local_addr()?);
-    let mut slots = Slots::new(MAX_CONNECTIONS);
-    loop {
-        let Ok((stream, _)) = listener.accept().await else {
-            tokio::time::sleep(ACCEPT_BACKOFF).await;
-            continue;
-        };
-        let slot = slots.take().await;
+    let spawn = |stream: net::TcpStream, _, slot: Slot| {
         let local_address = stream.local_addr().ok();
         let routes = TowerToHyperService::new(router.clone());
         task::spawn(async move {
@@ -104,14 +96,13 @@ async fn accept(listener: &net::TcpListener, router: Router) -> io::Result<()> {
                     response.await
                 }
             });
-            let mut http = hyper::server::conn::http1::Builder::new();
-            http.timer(TokioTimer::new()).header_read_timeout(READ_TIMEOUT);
-            let connection = http.serve_connection(TokioIo::new(stream), service);
+            let connection = http_server::builder(READ_TIMEOUT).serve_connection(TokioIo::new(stream), service);
             if let Some(Err(error)) = slot.unless_evicted(connection).await {
                 tracing::debug!("a REST connection failed: {error}");
             }
         });
-    }
+    };
+    http_server::accept(listener, MAX_CONNECTIONS, spawn, drop).await
 }
 
 /// Kafka takes every path with a final slash too.

@@ -13,17 +13,16 @@ use axum::response::{IntoResponse as _, Response};
 use futures::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::io::{AsyncRead, AsyncWrite};
+use hyper_util::rt::TokioIo;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 use tower::ServiceExt as _;
 use vltava_host::fs;
-use vltava_host::net::slots::{Slot, Slots};
+use vltava_host::net::slots::Slot;
 use vltava_host::net::{TcpListener, TcpStream};
 use vltava_schema::wire::WAIT_HEADER;
-use vltava_security::{Principal, sasl, tls};
+use vltava_security::{Principal, http_server, sasl, tls};
 
 use crate::Registry;
 use crate::api::{self, Call};
@@ -43,7 +42,6 @@ const MAX_LARGE_BODIES: usize = 16;
 
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
-const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 /// A bound socket, with the security of one of the broker's client listeners.
 pub struct Listener {
@@ -68,10 +66,6 @@ struct Peer<'a> {
     slot: &'a Slot,
 }
 
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
-
 impl Registry {
     /// Loads the schemas and serves the REST API, until the future is dropped. Boxed, so that it is compiled in this crate.
     #[inline(never)]
@@ -91,27 +85,22 @@ impl Registry {
 
 impl Server {
     async fn accept(self: Arc<Self>, socket: TcpListener) {
-        let mut slots = Slots::new((fs::max_open_files() / 8).clamp(2, MAX_CONNECTIONS));
+        let max_connections = (fs::max_open_files() / 8).clamp(2, MAX_CONNECTIONS);
         let mut connections = JoinSet::new();
-        loop {
-            match socket.accept().await {
-                Ok((stream, address)) => {
-                    while connections.try_join_next().is_some() {}
-                    let address = SocketAddr::new(address.ip().to_canonical(), address.port());
-                    let (server, slot) = (Arc::clone(&self), slots.take().await);
-                    connections
-                        .spawn(async move { slot.unless_evicted(server.converse(stream, address, &slot)).await });
-                }
-                Err(error) => {
-                    tracing::debug!("the schema registry cannot accept a connection: {error}");
-                    sleep(ACCEPT_RETRY).await;
-                }
-            }
-        }
+        let spawn = |stream, address: SocketAddr, slot: Slot| {
+            while connections.try_join_next().is_some() {}
+            let address = SocketAddr::new(address.ip().to_canonical(), address.port());
+            let server = Arc::clone(&self);
+            connections.spawn(async move { slot.unless_evicted(server.converse(stream, address, &slot)).await });
+        };
+        let on_error = |error| tracing::debug!("the schema registry cannot accept a connection: {error}");
+        http_server::accept(&socket, max_connections, spawn, on_error).await
     }
 
     async fn converse(&self, stream: TcpStream, address: SocketAddr, slot: &Slot) {
-        let Some((stream, principal)) = self.handshake(stream, address).await else { return };
+        let handshake =
+            http_server::handshake(self.tls.as_ref(), stream, address, "SchemaRegistry", self.logins.is_some());
+        let Some((stream, principal)) = handshake.await else { return };
         let peer = &Peer { address, principal, slot };
         let answer = |request: Request<Incoming>| async move {
             let (started, media_type) = (Instant::now(), api::accepted_media_type(request.headers()));
@@ -120,18 +109,11 @@ impl Server {
             self.registry.0.metrics.on_response(response.status().as_u16(), started.elapsed());
             Ok::<_, Infallible>(response)
         };
-        let mut builder = hyper::server::conn::http1::Builder::new();
-        builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).max_buf_size(MAX_HEAD_BYTES);
+        let mut builder = http_server::builder(IDLE_TIMEOUT);
+        builder.max_buf_size(MAX_HEAD_BYTES);
         if let Err(error) = builder.serve_connection(TokioIo::new(stream), service_fn(answer)).await {
             tracing::debug!(peer = %address, "a connection to the schema registry ended: {error}");
         }
-    }
-
-    async fn handshake(&self, stream: TcpStream, peer: SocketAddr) -> Option<(Box<dyn Stream>, Principal)> {
-        stream.set_nodelay(true).ok()?;
-        let Some(tls) = &self.tls else { return Some((Box::new(stream), Principal::anonymous())) };
-        let (stream, principal) = tls.accept_https(stream, peer, "SchemaRegistry", self.logins.is_some()).await?;
-        Some((Box::new(stream), principal))
     }
 
     async fn answer(&self, request: Request<Incoming>, peer: &Peer<'_>) -> Result<Response> {

@@ -1,6 +1,8 @@
 //! TLS and SASL for brokers and clients, configured by Kafka's settings, and the HTTP client that is built on this TLS.
 
 pub mod http_client;
+#[doc(hidden)]
+pub mod http_server;
 mod principal;
 mod protocol;
 pub mod sasl;

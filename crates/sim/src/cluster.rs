@@ -15,11 +15,11 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
 use tokio::sync::Notify;
-use vltava::node::{Node, NodeView};
 use vltava_broker::config::BrokerConfig;
 use vltava_host::disk::{Faults, SimDisk};
 use vltava_host::machine::{Machine, Pausable};
 use vltava_host::random::Generator;
+use vltava_node::{Node, NodeView};
 
 pub use corruption::is_detectable;
 pub use links::InFlight;

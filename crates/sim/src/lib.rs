@@ -1,7 +1,7 @@
 //! Deterministic simulation: whole clusters in one process, on a simulated clock, network and disk. A seed determines
 //! the entire run.
 //!
-//! Brokers are the same nodes that the binary runs (`vltava::node`); `vltava_host` gives them simulated sockets and
+//! Brokers are the same nodes that the binary runs (`vltava_node`); `vltava_host` gives them simulated sockets and
 //! disks. Clients run as simulated hosts. The test steps a [`Cluster`] from outside and injects faults between steps.
 //!
 //! There are three kinds of run: a [`Scenario`] has a single fault, a [`long_run`] has minutes of overlapping faults

@@ -1,6 +1,6 @@
-//! One node, wired from its parts, for the binary and for the simulator.
+//! The build's version, and the released path of `vltava-node`.
 
-pub mod node;
+pub use vltava_node as node;
 
 /// The abbreviated commit of this build, or `unknown` (see `build.rs`). Uncommitted changes do not show in it.
 pub const COMMIT: &str = env!("VLTAVA_BUILD_COMMIT");

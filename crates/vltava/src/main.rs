@@ -1,44 +1,26 @@
-//! The `vltava` binary: reads the command line and runs nodes.
+//! The `vltava` binary: reads the command line, and passes each command to its crate.
 
 // These macros panic if the output is closed or full, and block if it is not being read.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
-#[cfg(all(target_os = "linux", target_env = "gnu"))]
-mod allocator;
-mod cluster;
-mod connect;
-mod console;
-#[allow(clippy::print_stdout, clippy::print_stderr, reason = "a demo should end when its output is closed")]
-mod demo;
-mod health;
 mod help;
-mod http;
-mod image;
-mod import_command;
-mod kubernetes;
-mod log_command;
-mod logging;
-mod quorum_command;
-mod ready;
-mod schema_registry;
-mod serve;
-mod set_aside_command;
-mod settings;
-mod signals;
-mod zookeeper;
 
 use std::io::Write as _;
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use vltava_admin::units::Unit;
-use vltava_cli::bootstrap::local_cluster;
 use vltava_cli::console::Console;
 use vltava_cli::{commands, kafka};
-
-use quorum_command::QuorumCommand;
+use vltava_connect_commands as connect;
+use vltava_image::health::{self, HealthArguments};
+use vltava_image::{self as image, kubernetes};
+use vltava_offline::quorum::QuorumCommand;
+use vltava_offline::{import, log, set_aside};
+use vltava_sandbox::cluster::{self, ClusterArguments};
+use vltava_sandbox::demo::{self, Demo};
+use vltava_server::serve::ServeArguments;
+use vltava_server::{logging, schema_registry};
 
 /// A Kafka-compatible event streaming cluster in one binary.
 #[derive(Parser)]
@@ -64,14 +46,14 @@ enum Command {
     Demo(Demo),
     /// Inspect log directories without a broker.
     #[command(subcommand)]
-    Log(log_command::LogCommand),
+    Log(log::LogCommand),
     /// List, export, adopt or drop the data that a broker on this machine has set aside.
     #[command(subcommand)]
-    SetAside(set_aside_command::SetAsideCommand),
+    SetAside(set_aside::SetAsideCommand),
     /// Preview, revert or finalize the takeover of a stopped Apache Kafka node's directories.
     ///
     /// The takeover itself happens when all nodes start with vltava.import.kafka=true.
-    ImportKafka(import_command::ImportArguments),
+    ImportKafka(import::ImportArguments),
     #[command(flatten)]
     Connect(connect::Command),
     /// Run a schema registry in a process of its own, as a client of a cluster.
@@ -96,120 +78,8 @@ enum Command {
     ManPages { directory: PathBuf },
 }
 
-#[derive(Subcommand)]
-enum Demo {
-    /// Start a temporary cluster, kill its brokers while records are written and read, and verify that none is lost.
-    Failover(demo::FailoverArguments),
-    /// Book transfers between accounts while brokers and the processor are killed, and check every balance.
-    ExactlyOnce(demo::exactly_once::Arguments),
-    /// The child process of exactly-once.
-    #[command(hide = true)]
-    ExactlyOnceProcessor { bootstrap: String },
-    /// Run jobs from a queue while workers and brokers are killed, and account for every job.
-    Queue(demo::queue::Arguments),
-    /// Destroy one of five brokers under load and add another, and watch the cluster repair and balance itself.
-    SelfHealing(demo::self_healing::Arguments),
-    /// A child process of queue.
-    #[command(hide = true)]
-    QueueWorker {
-        bootstrap: String,
-        #[arg(long)]
-        accept_early: bool,
-    },
-}
-
-#[derive(clap::Args)]
-pub struct ServeArguments {
-    /// A properties file with Kafka's names of settings. KAFKA_* variables override it.
-    file: Option<PathBuf>,
-    /// Set one property, over file and environment. May be repeated.
-    #[arg(long = "override", value_name = "NAME=VALUE")]
-    overrides: Vec<String>,
-    /// Validate and print the settings, then exit without starting the node.
-    #[arg(long)]
-    check: bool,
-    /// Shut down when this process, which must be the parent, exits.
-    #[arg(long, value_name = "PID", hide = true)]
-    parent: Option<i32>,
-    /// Log to this file instead of standard error, and rotate it.
-    #[arg(long, value_name = "FILE")]
-    log_file: Option<PathBuf>,
-    #[command(flatten)]
-    rotation: logging::Rotation,
-}
-
-#[derive(clap::Args)]
-pub struct HealthArguments {
-    /// Check that the node is serving and that all its replicas are in sync.
-    #[arg(long, conflicts_with = "live")]
-    ready: bool,
-    /// Check only that the process is alive, as it is during log recovery. The default also warns if it is not ready.
-    #[arg(long)]
-    live: bool,
-    /// The node's vltava.http.listener. Default: localhost:9644, or else every broker of a running `vltava cluster`.
-    #[arg(long, env = "KAFKA_VLTAVA_HTTP_LISTENER", value_name = "HOST:PORT")]
-    address: Option<String>,
-    /// Check every broker of the `vltava cluster` that uses this directory, instead of one address.
-    #[arg(long, value_name = "DIRECTORY")]
-    data_dir: Option<PathBuf>,
-}
-
-#[derive(clap::Args)]
-pub struct ClusterArguments {
-    /// How many brokers to run. Each votes in the metadata quorum.
-    #[arg(long, default_value_t = local_cluster::DEFAULT_BROKERS)]
-    #[arg(value_parser = clap::value_parser!(u16).range(1..=i64::from(cluster::MAX_BROKERS)))]
-    brokers: u16,
-    /// The directory for data and logs. A cluster that is restarted on the same directory keeps its data.
-    #[arg(long, default_value = local_cluster::DEFAULT_DATA_DIR)]
-    data_dir: PathBuf,
-    /// The first broker's port. The others follow, and after them the ports that brokers use among themselves.
-    #[arg(long, default_value_t = local_cluster::DEFAULT_BASE_PORT)]
-    base_port: u16,
-    /// The first broker's schema registry port. Each further broker's is 100 higher. 0 turns the registry off.
-    #[arg(long, default_value_t = 8081, value_name = "PORT")]
-    schema_registry_port: u16,
-    /// The address that brokers listen on and are reached at.
-    #[arg(long, default_value = "127.0.0.1")]
-    host: IpAddr,
-    /// Set one property on every broker. May be repeated.
-    #[arg(long = "override", value_name = "NAME=VALUE")]
-    overrides: Vec<String>,
-    /// How long to wait for all brokers to be ready.
-    #[arg(long, default_value_t = 60, value_name = "SECONDS")]
-    #[arg(value_parser = commands::quantity::<u64>(Unit::SECONDS, 0))]
-    start_timeout: u64,
-    /// Require TLS, SCRAM logins and ACLs. Makes certificates, the user `admin` and its `client.properties`.
-    #[arg(long)]
-    secure: bool,
-    /// For tests: take free ports and a new directory, and leave nothing behind. It also ends when its parent does.
-    #[arg(long, conflicts_with_all = ["data_dir", "base_port", "schema_registry_port"])]
-    temporary: bool,
-    /// Read commands from standard input until its end: kill ID, pause ID, resume ID, restart ID, leader TOPIC PARTITION,
-    /// create TOPIC PARTITIONS, recover, logs.
-    ///
-    /// All output is JSON, one line for each command.
-    #[arg(long, requires = "temporary", conflicts_with_all = ["data_dir", "base_port", "schema_registry_port"])]
-    control: bool,
-    /// Apply this file, as `vltava apply` does, before the cluster counts as ready.
-    #[arg(long, value_name = "FILE")]
-    apply: Option<PathBuf>,
-    /// What to print once the cluster is ready.
-    #[arg(short, long, value_enum, default_value_t = ClusterOutput::Text)]
-    output: ClusterOutput,
-    #[command(flatten)]
-    rotation: logging::Rotation,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum ClusterOutput {
-    /// The line bootstrap.servers=...
-    Text,
-    /// One line with all addresses and paths.
-    Json,
-}
-
 fn main() -> ExitCode {
+    vltava_node::build::set_commit(vltava::COMMIT);
     let _flush = logging::FlushOnDrop;
     let command_line: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
     if let Some(advice) =
@@ -238,27 +108,21 @@ fn main() -> ExitCode {
     let outcome = match arguments.command {
         Command::Connect(command) => connect::run(command),
         Command::Serve(arguments) => image::serve(&arguments),
-        Command::SchemaRegistry { file } => settings::read_properties(&file).and_then(schema_registry::separate::run),
+        Command::SchemaRegistry { file } => {
+            vltava_properties::read_file(&file).and_then(schema_registry::separate::run)
+        }
         Command::Image(command) => return run_client(async |console| image::commands::run(command, console).await),
-        Command::ImportKafka(arguments) => import_command::run(&arguments, &mut Console::of_process()),
+        Command::ImportKafka(arguments) => import::run(&arguments, &mut Console::of_process()),
         Command::Health(arguments) => health::run(&arguments),
         Command::Cluster(arguments) => logging::init(None).and_then(|()| cluster::run(arguments)),
         Command::ClusterJanitor => cluster::temporary::run_janitor(),
-        // The demo uses the terminal, so its brokers log to files.
-        Command::Demo(Demo::Failover(arguments)) => demo::run(&arguments),
-        Command::Demo(Demo::ExactlyOnce(arguments)) => demo::exactly_once::run(&arguments),
-        Command::Demo(Demo::ExactlyOnceProcessor { bootstrap }) => demo::exactly_once::processor::run(&bootstrap),
-        Command::Demo(Demo::Queue(arguments)) => demo::queue::run(&arguments),
-        Command::Demo(Demo::SelfHealing(arguments)) => demo::self_healing::run(&arguments),
-        Command::Demo(Demo::QueueWorker { bootstrap, accept_early }) => {
-            demo::queue::worker::run(&bootstrap, accept_early)
-        }
-        Command::Log(command) => match log_command::run(&command, &mut Console::of_process()) {
+        Command::Demo(demo) => demo::run(demo),
+        Command::Log(command) => match log::run(&command, &mut Console::of_process()) {
             Ok(code) => return ExitCode::from(code),
             Err(error) => Err(error),
         },
         Command::SetAside(command) => {
-            return run_client(async |console| set_aside_command::run(command, console).await);
+            return run_client(async |console| set_aside::run(command, console).await);
         }
         Command::Client(command) => return run_client(async |console| commands::run(*command, console).await),
         Command::Profile(command) => return run_client(async |console| commands::profile::run(command, console).await),

@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use vltava::node::NodeView;
 use vltava_broker::Broker;
 use vltava_broker::partition::{Inspection, InspectionSummary, LeaderInspection, Partition};
 use vltava_metadata::{ClusterImage, PartitionImage};
+use vltava_node::NodeView;
 use vltava_protocol::batch::{batches, records};
 use vltava_storage::{ReadLimits, StorageError};
 use vltava_types::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, TopicPartition};

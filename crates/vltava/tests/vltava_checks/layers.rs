@@ -53,10 +53,8 @@ fn declared() -> Layers {
 #[test]
 fn crates_depend_only_on_what_the_layer_table_allows() {
     let root = workspace::root();
-    let (mut documented, mut declared) = (documented(root), declared());
-    // The simulator may use every crate.
-    documented.remove("sim");
-    declared.remove("sim");
+    let documented = documented(root);
+    let mut declared = declared();
     for alias in ["admin-rpc", "mirror-admin", "remote-admin"] {
         assert_eq!(declared.remove(alias), Some(["admin".to_owned()].into()), "{alias} only re-exports admin");
     }

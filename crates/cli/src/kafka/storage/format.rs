@@ -91,15 +91,12 @@ fn arguments(parsed: &Parsed, settings: &BTreeMap<String, String>) -> Result<For
         }
     }
     let controllers = parsed.value("--initial-controllers").into_iter().flat_map(|list| list.split(','));
-    Ok(Formatted {
-        cluster_id: cluster_id.to_owned(),
-        users: users.into_values().collect::<Vec<_>>().join(","),
-        initial_controllers: controllers
-            .map(str::trim)
-            .filter(|entry| !entry.is_empty())
-            .map(address)
-            .collect::<Result<_, _>>()?,
-    })
+    let mut formatted = Formatted::default();
+    formatted.cluster_id = cluster_id.to_owned();
+    formatted.users = users.into_values().collect::<Vec<_>>().join(",");
+    formatted.initial_controllers =
+        controllers.map(str::trim).filter(|entry| !entry.is_empty()).map(address).collect::<Result<_, _>>()?;
+    Ok(formatted)
 }
 
 /// The `host:port` of `id@host:port:directory`. A node draws its own directory id.
