@@ -20,13 +20,38 @@ pub struct LocalCluster {
     pub bootstrap: String,
 }
 
-/// The program under test: `VLTAVA_BINARY`, or else the one of the workspace's test build.
-pub fn build_for_tests() -> anyhow::Result<PathBuf> {
-    if std::env::var_os("VLTAVA_BINARY").is_none() {
-        // Selecting a test gives the dependencies the features of `cargo test --workspace`, so the two share every crate.
-        run(cargo().args(["build", "--locked", "--workspace", "--bin", "vltava", "--test", "vltava_checks"]))?;
+/// A Cargo profile with overflow checks and debug assertions.
+#[derive(Clone, Copy, Default)]
+pub enum TestBuild {
+    /// That of `cargo test`.
+    #[default]
+    Dev,
+    /// Optimized, for the long suites.
+    Checked,
+}
+
+impl TestBuild {
+    /// The program under test: `VLTAVA_BINARY`, or else this build's.
+    pub fn broker(self) -> anyhow::Result<PathBuf> {
+        if matches!(self, Self::Checked) {
+            return build("checked");
+        }
+        if std::env::var_os("VLTAVA_BINARY").is_none() {
+            // Selecting a test gives the dependencies the features of `cargo test --workspace`, so the two share every crate.
+            run(cargo().args(["build", "--locked", "--workspace", "--bin", "vltava", "--test", "vltava_checks"]))?;
+        }
+        binary("debug")
     }
-    binary("debug")
+
+    /// Builds the examples of Streams, and returns their directory.
+    pub fn examples(self) -> anyhow::Result<PathBuf> {
+        let (arguments, directory) = match self {
+            Self::Dev => (["--profile=dev", "--workspace"], "debug/examples"),
+            Self::Checked => (["--profile=checked", "--package=vltava-streams"], "checked/examples"),
+        };
+        run(cargo().args(["build", "--examples"]).args(arguments))?;
+        Ok(target().join(directory))
+    }
 }
 
 /// The program to measure: `VLTAVA_BINARY`, or else a release build.

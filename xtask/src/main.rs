@@ -150,7 +150,9 @@ fn main() -> ExitCode {
         Task::Sim { scenario_seeds: Some(seeds), .. } => sim::scenario_seeds(seeds),
         Task::Sim { storage_seeds: Some(seeds), .. } => sim::storage_seeds(seeds),
         Task::Sim { arguments, .. } => run(sim::tests_command().args(arguments)),
-        Task::Chaos { arguments } => runners::chaos_on_release(&arguments),
+        Task::Chaos { arguments } => {
+            cluster::build_release().and_then(|binary| runners::long_chaos(&binary, &arguments))
+        }
         Task::Fuzz { targets, minutes } => fuzz::fuzz(&targets, minutes),
         Task::Differential { arguments } => {
             runners::differential(&Selection::default()).and_then(|mut tests| run(tests.args(arguments)))
@@ -164,7 +166,7 @@ fn main() -> ExitCode {
         }
         Task::Dist => cluster::build_dist().and_then(|binary| dist::build(&binary)).map(drop),
         Task::Image => image::build(),
-        Task::Containers { filter } => runners::containers(&Selection { filter, is_long: false }),
+        Task::Containers { filter } => runners::containers(&Selection { filter, ..Selection::default() }),
         Task::Kubectl => runners::deploy(&Selection::default()).and_then(|mut tests| run(tests.arg("test_kubectl.py"))),
         Task::Smoke => runners::smoke(cluster::cargo_run),
     };

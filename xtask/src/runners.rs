@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::cluster::{LocalCluster, build_for_tests, build_release, cargo_run};
+use crate::cluster::{LocalCluster, TestBuild, build_release, cargo_run};
 use crate::privileges::{test_as_ordinary_user, test_as_root};
 use crate::sim::{self, LongRuns, STORAGE_TESTS};
 use crate::{cargo, dist, empty_directory, image, install, python_module, root, run, target};
@@ -24,13 +24,14 @@ const MUTATION_TESTS: [&str; 4] = [
 /// Selects the Rust tests that need root, which a plain `cargo test` ignores.
 const PRIVILEGED_TESTS: [&str; 3] = ["--test=storage", "--", "--ignored"];
 
-/// Which of a suite's tests run.
+/// Which of a suite's tests run, and on which build.
 #[derive(Default)]
 pub struct Selection {
     /// Only those whose names contain this.
     pub filter: Option<String>,
     /// Those that are marked `long`, instead of the others.
     pub is_long: bool,
+    pub build: TestBuild,
 }
 
 impl Selection {
@@ -72,7 +73,14 @@ pub fn long_patterns() -> anyhow::Result<()> {
 }
 
 pub fn long_files() -> anyhow::Result<()> {
-    run(cargo().args(["test", "--workspace", "--lib", "file::model_tests::", "--", "--ignored"]))
+    run(cargo().args([
+        "test",
+        "--profile=checked",
+        "--package=vltava-connectors",
+        "file::model_tests::",
+        "--",
+        "--ignored",
+    ]))
 }
 
 pub fn simulator(selection: &Selection) -> anyhow::Result<()> {
@@ -137,7 +145,7 @@ pub fn weeks() -> anyhow::Result<()> {
 }
 
 pub fn year() -> anyhow::Result<()> {
-    run(process_tests_of("year", &build_release()?, &Selection::default())?.env("YEAR_WEEKS", "52"))
+    run(process_tests_of("year", &TestBuild::Checked.broker()?, &Selection::default())?.env("YEAR_WEEKS", "52"))
 }
 
 pub fn power_cuts(selection: &Selection) -> anyhow::Result<()> {
@@ -147,20 +155,19 @@ pub fn power_cuts(selection: &Selection) -> anyhow::Result<()> {
 pub fn chaos(selection: &Selection) -> anyhow::Result<()> {
     run(&mut process_tests("chaos", selection)?)?;
     if selection.filter.is_none() {
-        crate::chaos::chaos(&build_for_tests()?, &["--minutes", "1", "--seed", "1"])?;
+        crate::chaos::chaos(&selection.build.broker()?, &["--minutes", "1", "--seed", "1"])?;
     }
     Ok(())
 }
 
-pub fn chaos_on_release(arguments: &[impl AsRef<OsStr>]) -> anyhow::Result<()> {
-    let binary = build_release()?;
-    run(process_tests_of("chaos", &binary, &Selection::default())?.arg("--with-long"))?;
-    crate::chaos::chaos(&binary, arguments)
+pub fn long_chaos(binary: &Path, arguments: &[impl AsRef<OsStr>]) -> anyhow::Result<()> {
+    run(process_tests_of("chaos", binary, &Selection::default())?.arg("--with-long"))?;
+    crate::chaos::chaos(binary, arguments)
 }
 
 pub fn cli(selection: &Selection) -> anyhow::Result<()> {
     // The tests start many groups one after another, and each would wait for the default of three seconds.
-    with_overrides(&["group.initial.rebalance.delay.ms=200"], &mut process_tests("cli", selection)?)
+    with_overrides(selection, &["group.initial.rebalance.delay.ms=200"], &mut process_tests("cli", selection)?)
 }
 
 pub fn security(selection: &Selection) -> anyhow::Result<()> {
@@ -179,12 +186,12 @@ pub fn old_secure_clients(selection: &Selection) -> anyhow::Result<()> {
 
 pub fn console(selection: &Selection) -> anyhow::Result<()> {
     run(pytest(install::python("browser", install::BROWSER)?, "console", selection)
-        .env("VLTAVA_BINARY", build_for_tests()?))
+        .env("VLTAVA_BINARY", selection.build.broker()?))
 }
 
 pub fn schemas(selection: &Selection) -> anyhow::Result<()> {
     run(pytest(install::python("schemas", install::SCHEMAS)?, "schemas", selection)
-        .env("VLTAVA_BINARY", build_for_tests()?)
+        .env("VLTAVA_BINARY", selection.build.broker()?)
         .env("NODE_SERIALIZERS", install::schema_serializers()?)
         .env("AVRO_CLASS_PATH", install::avro()?))
 }
@@ -240,8 +247,7 @@ pub fn streams_on_kafka(selection: &Selection) -> anyhow::Result<()> {
 fn streams_tests(selection: &Selection) -> anyhow::Result<Command> {
     let mut tests = process_tests("streams", selection)?;
     if std::env::var_os("VLTAVA_EXAMPLES").is_none() {
-        run(cargo().args(["build", "--workspace", "--examples"]))?;
-        tests.env("VLTAVA_EXAMPLES", target().join("debug/examples"));
+        tests.env("VLTAVA_EXAMPLES", selection.build.examples()?);
     }
     Ok(tests)
 }
@@ -254,7 +260,7 @@ pub fn deploy(selection: &Selection) -> anyhow::Result<Command> {
     let programs = install::kubernetes_clients()?;
     let mut tests = pytest(install::python("deployment", install::DEPLOYMENT)?, "deploy", selection);
     tests.envs(["helm", "kubectl", "kustomize"].map(|program| (program.to_uppercase(), programs.join(program))));
-    tests.env("WEED", install::seaweedfs()?).env("VLTAVA_BINARY", build_for_tests()?);
+    tests.env("WEED", install::seaweedfs()?).env("VLTAVA_BINARY", selection.build.broker()?);
     Ok(tests)
 }
 
@@ -265,7 +271,7 @@ pub fn harness(selection: &Selection) -> anyhow::Result<()> {
 pub fn packages(selection: &Selection) -> anyhow::Result<()> {
     let output = empty_directory(target().join("test-packages"))?;
     // Its symbols would double the time of compressing it.
-    run(Command::new("strip").arg(build_for_tests()?).arg("-o").arg(output.join("vltava")))?;
+    run(Command::new("strip").arg(selection.build.broker()?).arg("-o").arg(output.join("vltava")))?;
     let build = if selection.is_long { crate::packages::build } else { crate::packages::build_for_python_and_node };
     build(&output.join("vltava"), &output)?;
     // The tests install the jar, which must stay out of the user's own Maven repository.
@@ -274,7 +280,7 @@ pub fn packages(selection: &Selection) -> anyhow::Result<()> {
 }
 
 pub fn readme(selection: &Selection) -> anyhow::Result<()> {
-    run(readme_tests(&build_for_tests()?, selection)?.arg("--built"))
+    run(readme_tests(&selection.build.broker()?, selection)?.arg("--built"))
 }
 
 fn readme_tests(binary: &Path, selection: &Selection) -> anyhow::Result<Command> {
@@ -292,7 +298,7 @@ pub fn release() -> anyhow::Result<()> {
 }
 
 pub fn smoke_of_test_build() -> anyhow::Result<()> {
-    let binary = build_for_tests()?;
+    let binary = TestBuild::Dev.broker()?;
     smoke(|| Command::new(&binary))
 }
 
@@ -322,7 +328,9 @@ pub fn containers_with_engine(selection: &Selection) -> anyhow::Result<()> {
 }
 
 pub fn kubernetes(selection: &Selection) -> anyhow::Result<()> {
-    run(Command::new(root().join("tests/kubernetes/run")).args(selection.for_pytest()))
+    run(Command::new(root().join("tests/kubernetes/run"))
+        .args(selection.for_pytest())
+        .env("VLTAVA_BINARY", selection.build.broker()?))
 }
 
 pub fn kafka_python(python: PathBuf, selection: &Selection) -> anyhow::Result<()> {
@@ -350,6 +358,7 @@ pub fn aiokafka(selection: &Selection) -> anyhow::Result<()> {
 
 pub fn kafkajs(selection: &Selection) -> anyhow::Result<()> {
     with_cluster(
+        selection,
         Command::new("node")
             .args(["--test", "--test-concurrency=1", "--test-reporter=tap", "--test-timeout=300000"])
             .args(selection.argument(|filter| format!("--test-name-pattern={filter}")))
@@ -359,6 +368,7 @@ pub fn kafkajs(selection: &Selection) -> anyhow::Result<()> {
 
 pub fn java(selection: &Selection) -> anyhow::Result<()> {
     with_cluster(
+        selection,
         Command::new("mvn")
             .args(["--batch-mode", "--no-transfer-progress", "test"])
             .arg(format!("-Doutput={}", target().join("java-tests").display()))
@@ -371,6 +381,7 @@ pub fn java(selection: &Selection) -> anyhow::Result<()> {
 
 pub fn go(selection: &Selection) -> anyhow::Result<()> {
     with_cluster(
+        selection,
         Command::new("go")
             .args(["test", "-count=1", "-timeout=10m", "-v", "./..."])
             .args(selection.argument(|filter| format!("-run={filter}")))
@@ -380,23 +391,26 @@ pub fn go(selection: &Selection) -> anyhow::Result<()> {
 
 fn python_client(python: PathBuf, files: &[&str], selection: &Selection) -> anyhow::Result<()> {
     let mut tests = python_module(python, "pytest");
-    with_cluster(tests.args(files).args(selection.for_pytest()).current_dir(root().join("tests/clients/python")))
+    with_cluster(
+        selection,
+        tests.args(files).args(selection.for_pytest()).current_dir(root().join("tests/clients/python")),
+    )
 }
 
 /// Runs a client's tests against a fresh `vltava cluster` with its default settings.
-fn with_cluster(tests: &mut Command) -> anyhow::Result<()> {
-    with_overrides(&[], tests)
+fn with_cluster(selection: &Selection, tests: &mut Command) -> anyhow::Result<()> {
+    with_overrides(selection, &[], tests)
 }
 
-fn with_overrides(settings: &[&str], tests: &mut Command) -> anyhow::Result<()> {
-    let cluster = LocalCluster::start(Command::new(build_for_tests()?), settings)?;
+fn with_overrides(selection: &Selection, settings: &[&str], tests: &mut Command) -> anyhow::Result<()> {
+    let cluster = LocalCluster::start(Command::new(selection.build.broker()?), settings)?;
     let outcome = run(tests.env("BOOTSTRAP_SERVERS", &cluster.bootstrap));
     cluster.finish(outcome)
 }
 
 /// The tests in `tests/<folder>`, given the broker's binary and Apache Kafka's jars.
 fn process_tests(folder: &str, selection: &Selection) -> anyhow::Result<Command> {
-    process_tests_of(folder, &build_for_tests()?, selection)
+    process_tests_of(folder, &selection.build.broker()?, selection)
 }
 
 fn process_tests_of(folder: &str, binary: &Path, selection: &Selection) -> anyhow::Result<Command> {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 
-use crate::cluster::build_for_tests;
+use crate::cluster::TestBuild;
 use crate::runners::{self, Selection};
 use crate::sim::LongRuns;
 use crate::stage::Timeouts;
@@ -126,7 +126,7 @@ const SUITES: &[Suite] = &[
         LongRuns::availability(0, 124).run()
     }),
     whole(Long, "long-chaos", "Fifteen minutes of faults from a random seed. Needs root", || {
-        runners::chaos_on_release(&["--minutes", "15", "--disk-mib", "1500"])
+        runners::long_chaos(&TestBuild::Checked.broker()?, &["--minutes", "15", "--disk-mib", "1500"])
     }),
     whole(Long, "year", "A year of faked time with default timers", runners::year),
     whole(Long, "rolling-upgrade", "From the last release and back, under load", || upgrade::roll(None)),
@@ -143,7 +143,7 @@ const SUITES: &[Suite] = &[
         runners::kubernetes,
     ),
     whole(OnRequest, "lints", "The suite style, and clippy", lints::check),
-    whole(OnRequest, "broker-build", "Build of the broker that the suites test", || build_for_tests().map(drop)),
+    whole(OnRequest, "broker-build", "Build of the broker that the suites test", || TestBuild::Dev.broker().map(drop)),
 ];
 
 impl Suite {
@@ -162,8 +162,9 @@ impl Suite {
     }
 
     pub fn run(&self, filter: Option<String>) -> anyhow::Result<()> {
+        let build = if self.phase == Long { TestBuild::Checked } else { TestBuild::Dev };
         match self.runner {
-            Runner::Tests(run) => run(&Selection { filter, is_long: self.name.starts_with("long-") }),
+            Runner::Tests(run) => run(&Selection { filter, is_long: self.name.starts_with("long-"), build }),
             Runner::Whole(run) if filter.is_none() => run(),
             Runner::Whole(_) => anyhow::bail!("the suite {} has no named tests, so it takes no filter", self.name),
         }

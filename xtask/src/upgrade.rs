@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::cluster::build_release;
+use crate::cluster::TestBuild;
 use crate::{cargo, install, python_module, root, run, target};
 
 /// The commit of release 0.1.5.
@@ -12,7 +12,7 @@ pub const LAST_RELEASE: &str = "d3f33d2";
 /// Rolls three brokers from `old`, or from a build of the last release, to this checkout and back, and tests a quorum of both.
 pub fn roll(old: Option<PathBuf>) -> anyhow::Result<()> {
     let old = std::path::absolute(old.map_or_else(build_last_release, Ok)?)?;
-    let (python, binaries) = (install::confluent()?, [old, build_release()?]);
+    let (python, binaries) = (install::confluent()?, [old, TestBuild::Checked.broker()?]);
     ["upgrade.rolling", "upgrade.mixed_quorum"]
         .iter()
         .try_for_each(|name| run(python_module(python.clone(), name).args(&binaries)))
