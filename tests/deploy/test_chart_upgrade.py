@@ -1,4 +1,4 @@
-"""The values of the released chart still render the same resources."""
+"""The values of each released chart still render the same resources."""
 
 import shutil
 import tarfile
@@ -7,17 +7,19 @@ from pathlib import Path
 import pytest
 from test_chart_workers import CHART, SECURED, render
 
-#: git archive --format=tar.gz --prefix=vltava/ 8ce3c53c:deploy/helm/vltava
-RELEASED = Path(__file__).with_name("8ce3c53-chart.tar.gz")
+#: git archive --format=tar.gz --prefix=vltava/ <release>:deploy/helm/vltava
+RELEASED = sorted(Path(__file__).parent.glob("*-chart.tar.gz"))
 EVERYTHING = SECURED | {
     "replicas": 4, "storage": {"className": "fast", "journalSize": "1Gi"}, "rack": {"fromNode": True},
     "console": {"enabled": True}, "external": {"enabled": True}, "podLabels": {"team": "a"},
     "image": {"repository": "registry.example/vltava", "pullSecrets": ["registry"]},
 }
 BALANCED = {"external": {"enabled": True, "type": "LoadBalancer", "domain": "kafka.example"}, "voters": 1}
-#: A parent chart's values, which the released chart ignored.
+#: A parent chart's values, which the released charts ignored.
 PARENT = {"global": {"imageRegistry": "mirror.example", "imagePullSecrets": "parent", "storageClass": "fast",
                      "compatibility": True}}
+
+pytestmark = pytest.mark.parametrize("released", RELEASED, ids=lambda path: path.name.partition("-")[0])
 
 
 def comparable(resource):
@@ -28,16 +30,16 @@ def comparable(resource):
 
 
 @pytest.mark.parametrize(("release", "values"), [("vltava", PARENT), ("shop", EVERYTHING), ("my-vltava-1", BALANCED)])
-def test_the_resources_stay(release, values):
+def test_the_resources_stay(released, release, values):
     before, after = ({name: comparable(one) for name, one in render(values, chart=chart, release=release).items()}
-                     for chart in (RELEASED, CHART))
+                     for chart in (released, CHART))
     assert after == before
 
 
-def test_reused_values_need_no_new_default(tmp_path):
+def test_reused_values_need_no_new_default(released, tmp_path):
     """With --reuse-values, Helm takes the defaults of the former chart."""
     shutil.copytree(CHART, tmp_path / "vltava")
-    with tarfile.open(RELEASED) as archive:
+    with tarfile.open(released) as archive:
         (tmp_path / "vltava/values.yaml").write_bytes(archive.extractfile("vltava/values.yaml").read())
     values = EVERYTHING | {"networkPolicy": {"enabled": True}, "provisioning": {"enabled": True, "file": "topics: []"},
                            "metrics": {"serviceMonitor": {"enabled": True}, "prometheusRule": {"enabled": True}}}

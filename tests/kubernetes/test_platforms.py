@@ -79,7 +79,7 @@ def test_on_openshift_only_a_new_release_leaves_the_ids_open(cluster):
 
     try:
         with namespace("openshift"):
-            assert [user_after("old", chart=chart.RELEASED_CHART), user_after("old"), user_after("old")] == [1000] * 3
+            assert [user_after("old", chart=chart.FIXED_USER_CHART), user_after("old"), user_after("old")] == [1000] * 3
             assert [user_after("new"), user_after("new")] == [None] * 2
             forced = {"global": {"compatibility": {"openshift": {"adaptSecurityContext": "force"}}}}
             assert user_after("old", SINGLE | forced) is None
