@@ -38,7 +38,7 @@ def appends(journal: Path) -> Iterator[tuple[Path, int, int]]:
     position = FIRST_ENTRY_POSITION
     while data.startswith(data[SALT], position):
         _, _, length = ENTRY_HEADER.unpack_from(data, position)
-        body = data[position + ENTRY_HEADER.size:][:length]
+        body = data[position + ENTRY_HEADER.size:position + ENTRY_HEADER.size + length]
         kind, name_length = BODY_HEADER.unpack_from(body)
         name, rest = body[BODY_HEADER.size:][:name_length].decode(), body[BODY_HEADER.size + name_length:]
         assert kind == APPEND, f"the entries of {name} were cancelled"

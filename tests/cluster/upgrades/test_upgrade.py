@@ -19,7 +19,11 @@ LEVELS_OF_DB78B2B = {
     "security.version": 1, "share.state.version": 1, "share.version": 2, "storage.version": 1, "streams.version": 1,
     "transaction.version": 2,
 }
-LEVELS = {"db78b2b": LEVELS_OF_DB78B2B, "8ce3c53": LEVELS_OF_DB78B2B | {"balancer.version": 2, "controller.version": 4}}
+LEVELS = {
+    "db78b2b": LEVELS_OF_DB78B2B,
+    "8ce3c53": LEVELS_OF_DB78B2B | {"balancer.version": 2, "controller.version": 4},
+    "d3f33d2": LEVELS_OF_DB78B2B | {"balancer.version": 2, "controller.version": 5, "storage.version": 2},
+}
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from upgrade.services import committed
 ORDERS = list(enumerate(EARLY + LATE))[START_OFFSET:]
 
 
-@pytest.fixture(params=["db78b2b", "8ce3c53"])
+@pytest.fixture(params=["db78b2b", pytest.param("8ce3c53", marks=pytest.mark.long), "d3f33d2"])
 def old(request, tmp_path):
     """It has not started."""
     archives.unpack(f"{request.param}-backup", tmp_path)

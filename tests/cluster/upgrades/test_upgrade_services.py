@@ -13,7 +13,7 @@ from upgrade.all_features import Installation
 from upgrade.levels import finalize_and_restart
 from upgrade.services import MIRRORED, ONLY_LOCAL, ONLY_REMOTE, SCHEMAS, Services, commit, committed
 
-RELEASES = ["b2f62a8", "db78b2b", "8ce3c53"]
+RELEASES = ["b2f62a8", "db78b2b", pytest.param("8ce3c53", marks=pytest.mark.long), "d3f33d2"]
 
 
 def unpack(release, directory):
