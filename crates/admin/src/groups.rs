@@ -7,16 +7,19 @@ pub mod streams;
 
 use vltava_client::admin::{BrokerAddress, Partition};
 use vltava_client::{Admin, AdminError, ApiError};
+use vltava_protocol::make;
 use vltava_protocol::messages::consumer_group_describe_response::{
     Assignment, DescribedGroup as DescribedConsumerGroup,
 };
 use vltava_protocol::messages::describe_groups_response::DescribedGroup;
 use vltava_protocol::messages::list_groups_response::ListedGroup;
 use vltava_protocol::messages::share_group_describe_response::DescribedGroup as DescribedShareGroup;
-use vltava_protocol::messages::{DecodeLimits, decode_consumer_protocol_assignment};
+use vltava_protocol::messages::{DecodeLimits, ListGroupsRequest, decode_consumer_protocol_assignment};
 use vltava_types::ErrorCode;
 
 pub use offsets::Row;
+
+const LIST_GROUPS_VERSION: i16 = 5;
 
 /// The `member_type` of a member that uses the consumer protocol.
 const CONSUMER_MEMBER: i8 = 1;
@@ -199,6 +202,20 @@ impl Kind {
 /// `None` if no group of the requested type has the id.
 pub fn if_found<T>(described: Result<T, AdminError>) -> Result<Option<T>, AdminError> {
     if has_code(&described, ErrorCode::GroupIdNotFound) { Ok(None) } else { described.map(Some) }
+}
+
+/// The groups that one broker coordinates, without retries. An empty filter matches every group.
+pub(crate) async fn list_groups_on(
+    admin: &mut Admin,
+    broker: i32,
+    states: &[&str],
+    types: &[&str],
+) -> Result<Vec<ListedGroup>, AdminError> {
+    let texts = |texts: &[&str]| texts.iter().map(|text| (*text).into()).collect();
+    let request = make!(ListGroupsRequest { states_filter: texts(states), types_filter: texts(types) });
+    let response = admin.client().call_broker(broker, LIST_GROUPS_VERSION, &request).await?;
+    ApiError::check(response.error_code, None)?;
+    Ok(response.groups)
 }
 
 fn has_code<T>(outcome: &Result<T, AdminError>, wanted: ErrorCode) -> bool {

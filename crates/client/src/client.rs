@@ -11,22 +11,19 @@ use vltava_protocol::batch::{self, Record};
 use vltava_protocol::make;
 use vltava_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use vltava_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use vltava_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use vltava_protocol::messages::metadata_request::MetadataRequestTopic;
 use vltava_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use vltava_protocol::messages::{
-    CreateTopicsRequest, FetchRequest, InitProducerIdRequest, ListOffsetsRequest, MetadataRequest, MetadataResponse,
-    ProduceRequest, RequestResponsePair,
+    CreateTopicsRequest, FetchRequest, InitProducerIdRequest, MetadataResponse, ProduceRequest, RequestResponsePair,
 };
 use vltava_types::{HostPort, Offset, ProducerEpoch, ProducerId};
 
 use crate::error::check;
+use crate::messages::{METADATA_VERSION, broker_addresses, list_offsets_request, metadata_request};
 use crate::versions::needs_controller;
 use crate::{ClientError, Connection, MAX_UNCOMPRESSED_BYTES, Options, Security};
 use selection::Selection;
 
 /// The newest request versions that identify topics by name.
-const METADATA_VERSION: i16 = 12;
 const PRODUCE_VERSION: i16 = 9;
 const FETCH_VERSION: i16 = 12;
 const LIST_OFFSETS_VERSION: i16 = 7;
@@ -102,18 +99,13 @@ impl Client {
         topics: Option<&[&str]>,
         create_missing: bool,
     ) -> Result<MetadataResponse, ClientError> {
-        let named = |name: &&str| make!(MetadataRequestTopic { name: Some((*name).into()) });
-        let request = make!(MetadataRequest {
-            topics: topics.map(|topics| topics.iter().map(named).collect()),
-            allow_auto_topic_creation: create_missing,
-        });
-        let response = self.call_any(METADATA_VERSION, &request).await?;
+        let response = self.call_any(METADATA_VERSION, &metadata_request(topics, create_missing)).await?;
         self.remember(&response);
         Ok(response)
     }
 
     fn remember(&mut self, response: &MetadataResponse) {
-        self.brokers = response.brokers.iter().map(|b| (b.node_id, format!("{}:{}", b.host, b.port))).collect();
+        self.brokers = broker_addresses(response);
         let known = &self.brokers;
         self.connections.retain(|broker, _| known.contains_key(broker));
         for topic in &response.topics {
@@ -355,11 +347,7 @@ impl Client {
         partition: i32,
         timestamp: i64,
     ) -> Result<Offset, ClientError> {
-        let wanted = make!(ListOffsetsPartition { partition_index: partition, timestamp });
-        let request = make!(ListOffsetsRequest {
-            replica_id: -1,
-            topics: vec![make!(ListOffsetsTopic { name: topic.into(), partitions: vec![wanted] })],
-        });
+        let request = list_offsets_request([(topic, partition, timestamp)]);
         let leader = self.leader(topic, partition).await?;
         let response = self.call_broker(leader, LIST_OFFSETS_VERSION, &request).await?;
         let found = response.topics.first().and_then(|t| t.partitions.first()).ok_or(ClientError::Incomplete)?;

@@ -20,6 +20,8 @@ mod connection;
 pub mod consumer;
 mod error;
 mod link;
+#[doc(hidden)]
+pub mod messages;
 mod network;
 mod options;
 pub mod producer;

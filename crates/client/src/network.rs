@@ -10,16 +10,14 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use vltava_protocol::make;
-use vltava_protocol::messages::metadata_request::MetadataRequestTopic;
-use vltava_protocol::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse};
+use vltava_protocol::messages::{FindCoordinatorRequest, MetadataResponse};
 use vltava_types::HostPort;
 
 use crate::error::check;
 use crate::link::{Link, PendingResponse, Queued};
+use crate::messages::{METADATA_VERSION, broker_addresses, metadata_request};
 use crate::{ClientError, Options, Security};
 
-/// The newest version that identifies topics by name.
-const METADATA_VERSION: i16 = 12;
 const FIND_COORDINATOR_VERSION: i16 = 3;
 
 /// How long to wait for one broker before sending the same request to the next.
@@ -178,14 +176,8 @@ impl Network {
         topics: Option<&[String]>,
         create_missing: bool,
     ) -> Result<MetadataResponse, ClientError> {
-        let named = |name: &String| make!(MetadataRequestTopic { name: Some(name.as_str().into()) });
-        let request = make!(MetadataRequest {
-            topics: topics.map(|topics| topics.iter().map(named).collect()),
-            allow_auto_topic_creation: create_missing,
-        });
-        let response = self.call_any(METADATA_VERSION, &request).await?;
-        let brokers = response.brokers.iter().map(|b| (b.node_id, format!("{}:{}", b.host, b.port)));
-        self.state.lock().set_addresses(brokers.collect());
+        let response = self.call_any(METADATA_VERSION, &metadata_request(topics, create_missing)).await?;
+        self.state.lock().set_addresses(broker_addresses(&response));
         Ok(response)
     }
 

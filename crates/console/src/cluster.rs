@@ -14,20 +14,16 @@ use vltava_acl::Operation;
 use vltava_admin::health::{self, Verdict};
 use vltava_admin::lag::RecordTimes;
 use vltava_admin::queues::redrive::Clients;
+use vltava_client::messages::{METADATA_VERSION, list_offsets_request, metadata_request};
 use vltava_client::{Admin, ClientError, Connection, Consumer, ConsumerConfig, GroupProtocol, Options, Security};
 use vltava_protocol::make;
-use vltava_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use vltava_protocol::messages::metadata_request::MetadataRequestTopic;
 use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
-use vltava_protocol::messages::{
-    DescribeClusterRequest, DescribeClusterResponse, ListOffsetsRequest, MetadataRequest, RequestResponsePair,
-};
+use vltava_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse, RequestResponsePair};
 use vltava_types::HostPort;
 
 use crate::Error;
 use crate::findings::Findings;
 
-const METADATA_VERSION: i16 = 12;
 const DESCRIBE_CLUSTER_VERSION: i16 = 2;
 const LIST_OFFSETS_VERSION: i16 = 7;
 
@@ -145,11 +141,8 @@ impl Cluster {
 
     /// The named topics, or all that the user may describe.
     pub async fn layout(&self, topics: Option<Vec<String>>) -> Result<Layout, Error> {
-        let include_topic_authorized_operations = topics.as_ref().is_some_and(|names| names.len() == 1);
-        let named = |name: String| make!(MetadataRequestTopic { name: Some(name.as_str().into()) });
-        let topics = topics.map(|names| names.into_iter().map(named).collect());
-        let request =
-            make!(MetadataRequest { topics, allow_auto_topic_creation: false, include_topic_authorized_operations });
+        let mut request = metadata_request(topics.as_deref(), false);
+        request.include_topic_authorized_operations = topics.is_some_and(|names| names.len() == 1);
         let response = self.call_any(METADATA_VERSION, &request).await?;
         let brokers = response.brokers.iter().map(|broker| (broker.node_id, address(&broker.host, broker.port)));
         let brokers: BTreeMap<i32, String> = brokers.collect();
@@ -172,19 +165,18 @@ impl Cluster {
 
     /// The offset for a timestamp, `EARLIEST` or `LATEST` in every partition of `layout` whose leader answers.
     pub async fn offsets(&self, layout: &Layout, timestamp: i64, read_committed: bool) -> ByPartition<i64> {
-        let mut requests: BTreeMap<i32, ListOffsetsRequest> = BTreeMap::new();
+        let mut by_leader: BTreeMap<i32, Vec<_>> = BTreeMap::new();
         for (name, topic) in &layout.topics {
-            let mut by_leader: BTreeMap<i32, Vec<ListOffsetsPartition>> = BTreeMap::new();
             for partition in &topic.partitions {
-                let partition_index = partition.partition_index;
-                let wanted = make!(ListOffsetsPartition { partition_index, current_leader_epoch: -1, timestamp });
+                let wanted = (name.as_str(), partition.partition_index, timestamp);
                 by_leader.entry(partition.leader_id).or_default().push(wanted);
             }
-            for (leader, partitions) in by_leader {
-                let empty = || make!(ListOffsetsRequest { replica_id: -1, isolation_level: read_committed.into() });
-                let topic = make!(ListOffsetsTopic { name: name.as_str().into(), partitions });
-                requests.entry(leader).or_insert_with(empty).topics.push(topic);
-            }
+        }
+        let mut requests = BTreeMap::new();
+        for (leader, wanted) in by_leader {
+            let mut request = list_offsets_request(wanted);
+            request.isolation_level = read_committed.into();
+            requests.insert(leader, request);
         }
         let responses = self.call_each(layout, LIST_OFFSETS_VERSION, requests).await;
         let mut offsets = ByPartition::new();

@@ -9,13 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vltava_admin_messages::mirrors::Failure;
+use vltava_client::messages::{METADATA_VERSION, broker_addresses, metadata_request};
 use vltava_client::{ClientError, Connection, Options, Security};
 use vltava_host::task;
 use vltava_metadata::mirrors::MirrorSettings;
-use vltava_protocol::make;
-use vltava_protocol::messages::metadata_request::MetadataRequestTopic;
+use vltava_protocol::messages::RequestResponsePair;
 use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
-use vltava_protocol::messages::{MetadataRequest, RequestResponsePair};
 use vltava_protocol::versions::ApiKey;
 use vltava_types::{ErrorCode, HostPort};
 
@@ -24,8 +23,6 @@ use crate::schemas::Subjects;
 /// For the connection, the handshake and the login together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 const DEFAULT_REQUEST_TIMEOUT_MS: u64 = 15_000;
-
-const METADATA_VERSION: i16 = 12;
 
 /// The source's topics by name. Each has its own error code.
 pub type Topics = BTreeMap<String, MetadataResponseTopic>;
@@ -56,14 +53,12 @@ impl Source {
 
     /// Describes these topics, or all, and learns the brokers' addresses. Must precede other requests.
     pub async fn metadata(&mut self, topics: Option<Vec<&str>>) -> Result<Topics, Failure> {
-        let request = metadata_request(topics);
+        let request = metadata_request(topics.as_deref(), false);
         let mut failures = BTreeMap::new();
         for address in self.addresses() {
             match self.call_at(&address, METADATA_VERSION, &request).await {
                 Ok(response) => {
-                    let brokers = response.brokers.iter();
-                    self.brokers =
-                        brokers.map(|broker| (broker.node_id, format!("{}:{}", broker.host, broker.port))).collect();
+                    self.brokers = broker_addresses(&response);
                     self.peers.retain(|peer, _| *peer == address || self.brokers.values().any(|known| known == peer));
                     self.cluster_id = response.cluster_id.unwrap_or_default().to_string();
                     self.preferred = address;
@@ -159,7 +154,8 @@ impl Source {
         connection.wait_for_slow_responses();
         // A broker answers this before a login, so only the next request shows that one is missing.
         connection.supports(ApiKey::Metadata, METADATA_VERSION).await?;
-        let metadata = connection.call_negotiated(METADATA_VERSION, &metadata_request(Some(vec![]))).await;
+        let no_topics: &[&str] = &[];
+        let metadata = connection.call_negotiated(METADATA_VERSION, &metadata_request(Some(no_topics), false)).await;
         let metadata = metadata.map_err(|error| {
             let mut failure = Failure::from(error);
             if failure.is_retriable && !security.protocol().uses_sasl() {
@@ -187,12 +183,6 @@ pub fn check(error_code: i16, permission: &str) -> Result<(), Failure> {
         Some(code) => Err(Failure::retriable(format!("the source answered {code}"))),
         None => Err(Failure::retriable(format!("the source answered with error {error_code}"))),
     }
-}
-
-fn metadata_request(topics: Option<Vec<&str>>) -> MetadataRequest {
-    let named = |name: &str| make!(MetadataRequestTopic { name: Some(name.into()) });
-    let topics = topics.map(|names| names.into_iter().map(named).collect());
-    make!(MetadataRequest { topics, allow_auto_topic_creation: false })
 }
 
 /// Reads the client settings and the key stores that they name.

@@ -9,14 +9,12 @@ use vltava_client::admin::{LATEST, Partition, ShareOffsets};
 use vltava_client::{Admin, AdminError, ApiError, ClientError};
 use vltava_host::clock;
 use vltava_protocol::make;
-use vltava_protocol::messages::{ListGroupsRequest, ShareGroupDescribeRequest};
+use vltava_protocol::messages::ShareGroupDescribeRequest;
 
-use super::Kind;
+use super::{Kind, list_groups_on};
 use crate::lag::{Lags, RecordTimes};
 use crate::progress::{self, GROUPS_PER_REQUEST, Offsets, Progress};
 use crate::queues::SHARE_GROUP_DESCRIBE_VERSION;
-
-const LIST_GROUPS_VERSION: i16 = 5;
 
 #[non_exhaustive]
 pub struct Overview {
@@ -68,8 +66,7 @@ pub async fn queues(admin: &mut Admin) -> Result<BTreeMap<String, (usize, ShareO
 }
 
 async fn queues_of(mut admin: Admin, id: i32) -> Result<Vec<(String, (usize, ShareOffsets))>, AdminError> {
-    let request = make!(ListGroupsRequest { types_filter: vec!["share".into()] });
-    let listed = admin.client().call_broker(id, LIST_GROUPS_VERSION, &request).await?.groups;
+    let listed = list_groups_on(&mut admin, id, &[], &["share"]).await?;
     let names = Vec::from_iter(listed.iter().map(|group| group.group_id.as_str()));
     let mut members = BTreeMap::new();
     for names in names.chunks(GROUPS_PER_REQUEST) {
@@ -90,9 +87,8 @@ async fn coordinated_by(
     id: i32,
     topic: Option<&str>,
 ) -> Result<(Vec<(String, Reader, Progress)>, Option<ApiError>), AdminError> {
-    let listed = admin.client().call_broker(id, LIST_GROUPS_VERSION, &ListGroupsRequest::default()).await?;
-    ApiError::check(listed.error_code, None)?;
-    let listed = BTreeMap::from_iter(listed.groups.iter().map(|group| (group.group_id.as_str(), group)));
+    let listed = list_groups_on(&mut admin, id, &[], &[]).await?;
+    let listed = BTreeMap::from_iter(listed.iter().map(|group| (group.group_id.as_str(), group)));
     let (queues, others): (Vec<&str>, Vec<&str>) =
         listed.keys().copied().partition(|name| Kind::of(listed[name]) == Kind::Share);
     let queues = progress::of_queues(&mut admin, id, &queues).await?.into_iter();

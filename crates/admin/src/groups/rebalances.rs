@@ -6,12 +6,11 @@ use vltava_client::{Admin, AdminError, ApiError};
 use vltava_protocol::make;
 use vltava_protocol::messages::ListGroupsRequest;
 
+use super::LIST_GROUPS_VERSION;
 use crate::events::{Filter, Reader, Record, Timeline, printable};
 use crate::rpc::LOCAL_TIMEOUT;
 
 pub use vltava_admin_messages::rebalances::{Repetition, Trouble};
-
-const LIST_GROUPS_VERSION: i16 = 5;
 
 const SHOWN_EVENTS: usize = 10;
 

@@ -6,11 +6,11 @@ use vltava_protocol::make;
 use vltava_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use vltava_protocol::messages::describe_producers_request::TopicRequest;
 use vltava_protocol::messages::describe_producers_response::ProducerState;
-use vltava_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use vltava_protocol::messages::{DeleteRecordsRequest, DescribeProducersRequest, ListOffsetsRequest};
+use vltava_protocol::messages::{DeleteRecordsRequest, DescribeProducersRequest};
 use vltava_types::ErrorCode;
 
 use super::{Admin, AdminError, ApiError, Partition, To, by_topic};
+use crate::messages::list_offsets_request;
 
 const LIST_OFFSETS_VERSION: i16 = 11;
 const DELETE_RECORDS_VERSION: i16 = 2;
@@ -33,14 +33,9 @@ impl Admin {
     pub async fn list_offsets(&mut self, wanted: &BTreeMap<Partition, i64>) -> Result<ByPartition<i64>, AdminError> {
         // The closure captures nothing, or the compiler could not prove that the future is `Send`.
         self.call_leaders(wanted, async |admin: &mut Self, leader, wanted| {
-            let topics = by_topic(wanted.iter().map(|(partition, timestamp)| (partition, *timestamp)));
-            let topics = topics.into_iter().map(|(name, partitions)| {
-                let partitions = partitions.into_iter().map(|(partition_index, timestamp)| {
-                    make!(ListOffsetsPartition { partition_index, current_leader_epoch: -1, timestamp })
-                });
-                make!(ListOffsetsTopic { name: name.into(), partitions: partitions.collect() })
-            });
-            let request = make!(ListOffsetsRequest { replica_id: -1, topics: topics.collect() });
+            let request = list_offsets_request(
+                wanted.iter().map(|((topic, index), timestamp)| (topic.as_str(), *index, *timestamp)),
+            );
             let response = admin.call_once(To::Broker(leader), LIST_OFFSETS_VERSION, &request, |_| Ok(())).await?;
             let found = response.topics.iter().flat_map(|topic| {
                 topic.partitions.iter().map(|partition| {

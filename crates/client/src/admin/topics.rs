@@ -10,16 +10,15 @@ use vltava_protocol::messages::describe_topic_partitions_request::{Cursor, Topic
 use vltava_protocol::messages::describe_topic_partitions_response::{
     DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
-use vltava_protocol::messages::metadata_request::MetadataRequestTopic;
 use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
 use vltava_protocol::messages::{
-    CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, DescribeTopicPartitionsRequest, MetadataRequest,
+    CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, DescribeTopicPartitionsRequest,
 };
 
 use super::{Admin, AdminError, ApiError, To};
 use crate::ClientError;
+use crate::messages::{METADATA_VERSION, metadata_request};
 
-const METADATA_VERSION: i16 = 12;
 const DESCRIBE_TOPIC_PARTITIONS_VERSION: i16 = 0;
 const CREATE_TOPICS_VERSION: i16 = 7;
 const CREATE_PARTITIONS_VERSION: i16 = 3;
@@ -28,9 +27,7 @@ const DELETE_TOPICS_VERSION: i16 = 6;
 impl Admin {
     /// Lists these topics (all if `None`) with their partitions, in order of name. Each has its own error code.
     pub async fn topics(&mut self, names: Option<&[String]>) -> Result<Vec<MetadataResponseTopic>, AdminError> {
-        let named = |name: &String| make!(MetadataRequestTopic { name: Some(name.as_str().into()) });
-        let topics = names.map(|names| names.iter().map(named).collect());
-        let request = make!(MetadataRequest { topics, allow_auto_topic_creation: false });
+        let request = metadata_request(names, false);
         let mut topics = self.call(To::Any, METADATA_VERSION, &request, |_| Ok(())).await?.topics;
         topics.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(topics)

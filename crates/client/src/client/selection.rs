@@ -8,7 +8,8 @@ use tokio::time::{Instant, timeout_at};
 use vltava_protocol::make;
 use vltava_protocol::messages::{MetadataRequest, RequestResponsePair};
 
-use super::{Client, METADATA_VERSION};
+use super::Client;
+use crate::messages::METADATA_VERSION;
 use crate::{ClientError, Connection};
 
 /// How long a broker may be silent before the next one is asked as well. A short time limit shortens it.

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use vltava_protocol::make;
 use vltava_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use vltava_protocol::messages::fetch_response::PartitionData;
-use vltava_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use vltava_protocol::messages::list_offsets_request::ListOffsetsTopic;
 use vltava_protocol::messages::{FetchRequest, FetchResponse, ListOffsetsRequest, MetadataResponse};
 use vltava_types::{ErrorCode, LeaderEpoch, Offset};
 
@@ -18,6 +18,7 @@ use super::decode::{Aborted, Decoder};
 use super::group::Joined;
 use super::positions::{LogEnds, PartitionError, PartitionRequest};
 use super::{Buffered, ConsumeError, Consumer, IsolationLevel, MemberState, Subscription, TopicPartition};
+use crate::messages::list_offsets_request;
 use crate::network::{Network, Purpose};
 use crate::{ClientError, ClusterView};
 
@@ -397,17 +398,11 @@ pub(super) async fn list_offsets(
     requested: &[(PartitionRequest, i64)],
     isolation_level: IsolationLevel,
 ) -> Result<Listed, ClientError> {
-    let mut topics: Vec<ListOffsetsTopic> = Vec::new();
-    for (requested, timestamp) in requested {
-        let TopicPartition { topic, partition } = &requested.partition;
-        let wanted = make!(ListOffsetsPartition { partition_index: *partition, timestamp: *timestamp });
-        match topics.last_mut().filter(|of_topic| of_topic.name.as_str() == topic) {
-            Some(of_topic) => of_topic.partitions.push(wanted),
-            None => topics.push(make!(ListOffsetsTopic { name: topic.as_str().into(), partitions: vec![wanted] })),
-        }
-    }
-    let request =
-        make!(ListOffsetsRequest { replica_id: -1, isolation_level: isolation_code(isolation_level), topics });
+    let mut request =
+        list_offsets_request(requested.iter().map(|(requested, timestamp)| {
+            (requested.partition.topic.as_str(), requested.partition.partition, *timestamp)
+        }));
+    request.isolation_level = isolation_code(isolation_level);
     let response = tokio::select! {
         biased;
         response = network.call(leader, Purpose::Data, LIST_OFFSETS_VERSION, &request) => response?,
