@@ -19,6 +19,7 @@ use vltava_types::{HostPort, Offset, ProducerEpoch, ProducerId};
 
 use crate::error::check;
 use crate::messages::{METADATA_VERSION, broker_addresses, list_offsets_request, metadata_request};
+use crate::pool::Pool;
 use crate::versions::needs_controller;
 use crate::{ClientError, Connection, MAX_UNCOMPRESSED_BYTES, Options, Security};
 use selection::Selection;
@@ -38,7 +39,7 @@ pub struct Client {
     /// The address of each broker.
     brokers: BTreeMap<i32, String>,
     leaders: BTreeMap<(String, i32), i32>,
-    connections: BTreeMap<i32, Connection>,
+    connections: Pool<i32>,
     /// Selects the first broker to try when any broker can serve a request. Each failure advances it, because an
     /// isolated broker still responds, but with stale metadata.
     rotation: usize,
@@ -81,7 +82,7 @@ impl Client {
             security,
             brokers: BTreeMap::new(),
             leaders: BTreeMap::new(),
-            connections: BTreeMap::new(),
+            connections: Pool::new(1, Duration::MAX),
             rotation: 0,
             selection: Selection::default(),
             has_zookeeper: false,
@@ -106,8 +107,7 @@ impl Client {
 
     fn remember(&mut self, response: &MetadataResponse) {
         self.brokers = broker_addresses(response);
-        let known = &self.brokers;
-        self.connections.retain(|broker, _| known.contains_key(broker));
+        self.connections.retain(|broker| self.brokers.contains_key(broker));
         for topic in &response.topics {
             let Some(name) = &topic.name else { continue };
             for partition in &topic.partitions {
@@ -199,9 +199,7 @@ impl Client {
         version: i16,
         request: &R,
     ) -> Result<R::Response, ClientError> {
-        // Remove the connection for the call, so that a failed or cancelled call never leaves one with a response
-        // outstanding.
-        let mut connection = match self.connections.remove(&broker) {
+        let mut connection = match self.connections.take(&broker) {
             Some(connection) => connection,
             None => {
                 let address = self.brokers.get(&broker).ok_or(ClientError::NoBroker)?;
@@ -211,7 +209,7 @@ impl Client {
         let outcome = connection.call_negotiated(version, request).await;
         if outcome.as_ref().err().is_none_or(ClientError::is_unsupported) {
             self.has_zookeeper = connection.has_zookeeper();
-            self.connections.insert(broker, connection);
+            self.connections.put(broker, connection);
         }
         outcome
     }

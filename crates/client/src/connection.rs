@@ -3,6 +3,8 @@
 mod login;
 mod older;
 
+use std::time::Duration;
+
 use bytes::{Buf as _, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
@@ -30,6 +32,8 @@ pub struct CorrelationId(pub i32);
 pub struct Connection {
     transport: Transport,
     options: Options,
+    /// When the attempt to connect began.
+    opened_at: Instant,
     received: BytesMut,
     next_correlation_id: i32,
     /// When the next SASL login is due, and its configuration.
@@ -56,6 +60,7 @@ impl Connection {
         options: Options,
         security: &Security,
     ) -> Result<Self, ClientError> {
+        let opened_at = Instant::now();
         let HostPort { host, port } =
             HostPort::parse(address).ok_or_else(|| ClientError::BadAddress(address.to_owned()))?;
         let stream = tokio::time::timeout(options.connect_timeout, net::connect(&host, port))
@@ -69,6 +74,7 @@ impl Connection {
         let mut connection = Self {
             transport,
             options,
+            opened_at,
             received: BytesMut::new(),
             next_correlation_id: 0,
             next_login,
@@ -85,6 +91,7 @@ impl Connection {
         Self {
             transport,
             options,
+            opened_at: Instant::now(),
             received: BytesMut::new(),
             next_correlation_id: 0,
             next_login: None,
@@ -151,6 +158,10 @@ impl Connection {
     #[must_use]
     pub fn peer_certificates(&self) -> Vec<CertificateInfo> {
         self.transport.peer_certificates()
+    }
+
+    pub(crate) fn age(&self) -> Duration {
+        self.opened_at.elapsed()
     }
 
     pub(crate) fn is_login_due(&self) -> bool {

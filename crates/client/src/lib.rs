@@ -24,6 +24,8 @@ mod link;
 pub mod messages;
 mod network;
 mod options;
+#[doc(hidden)]
+pub mod pool;
 pub mod producer;
 mod security;
 mod settings;

@@ -3,18 +3,18 @@
 //! Pages read through pooled connections: from all brokers at once, without retries, and with gaps where a broker does
 //! not answer, since they ask again soon. Changes go through a new [`Admin`], which retries.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::http::StatusCode;
 use futures::future::join_all;
 use parking_lot::Mutex;
-use tokio::time::Instant;
 use vltava_acl::Operation;
 use vltava_admin::health::{self, Verdict};
 use vltava_admin::lag::RecordTimes;
 use vltava_admin::queues::redrive::Clients;
 use vltava_client::messages::{METADATA_VERSION, list_offsets_request, metadata_request};
+use vltava_client::pool::Pool;
 use vltava_client::{Admin, ClientError, Connection, Consumer, ConsumerConfig, GroupProtocol, Options, Security};
 use vltava_protocol::make;
 use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
@@ -44,7 +44,10 @@ pub type ByPartition<T> = BTreeMap<String, BTreeMap<i32, T>>;
 pub struct Cluster {
     bootstrap: String,
     security: Security,
-    state: Mutex<State>,
+    /// By address.
+    pool: Mutex<Pool<String>>,
+    /// The broker that answered last, then the others.
+    addresses: Mutex<Vec<String>>,
     pub record_times: Mutex<RecordTimes>,
     pub findings: Mutex<Findings>,
 }
@@ -57,27 +60,20 @@ pub struct Layout {
     pub topics: BTreeMap<String, MetadataResponseTopic>,
 }
 
-#[derive(Default)]
-struct State {
-    /// By address, each with the time of its login.
-    idle: HashMap<String, Vec<(Instant, Connection)>>,
-    /// The broker that answered last, then the others.
-    addresses: Vec<String>,
-}
-
 impl Cluster {
     pub fn new(bootstrap: &str, security: Security) -> Self {
         Self {
             bootstrap: bootstrap.to_owned(),
             security,
-            state: Mutex::default(),
+            pool: Mutex::new(Pool::new(MAX_IDLE_CONNECTIONS_PER_BROKER, MAX_CONNECTION_AGE)),
+            addresses: Mutex::default(),
             record_times: Mutex::default(),
             findings: Mutex::default(),
         }
     }
 
     pub fn disconnect(&self) {
-        self.state.lock().idle.clear();
+        self.pool.lock().clear();
         *self.record_times.lock() = RecordTimes::default();
     }
 
@@ -146,9 +142,9 @@ impl Cluster {
         let response = self.call_any(METADATA_VERSION, &request).await?;
         let brokers = response.brokers.iter().map(|broker| (broker.node_id, address(&broker.host, broker.port)));
         let brokers: BTreeMap<i32, String> = brokers.collect();
-        let mut state = self.state.lock();
-        state.addresses.truncate(1);
-        state.addresses.extend(brokers.values().cloned());
+        let mut addresses = self.addresses.lock();
+        addresses.truncate(1);
+        addresses.extend(brokers.values().cloned());
         let topics = response.topics.into_iter().filter_map(|mut topic| {
             topic.partitions.sort_by_key(|partition| partition.partition_index);
             Some((topic.name.as_ref()?.to_string(), topic))
@@ -220,7 +216,7 @@ impl Cluster {
     }
 
     pub async fn call_any<R: RequestResponsePair>(&self, version: i16, request: &R) -> Result<R::Response, Error> {
-        let mut addresses = self.state.lock().addresses.clone();
+        let mut addresses = self.addresses.lock().clone();
         addresses.extend(HostPort::normalize_list(&self.bootstrap));
         let mut failed: Vec<(String, ClientError)> = Vec::new();
         for address in addresses {
@@ -229,7 +225,7 @@ impl Cluster {
             }
             match self.exchange(&address, version, request).await {
                 Ok(response) => {
-                    let known = &mut self.state.lock().addresses;
+                    let mut known = self.addresses.lock();
                     known.retain(|other| *other != address);
                     known.insert(0, address);
                     return Ok(response);
@@ -260,26 +256,18 @@ impl Cluster {
         request: &R,
     ) -> Result<R::Response, ClientError> {
         loop {
-            let idle = self.state.lock().idle.get_mut(address).and_then(Vec::pop);
+            let idle = self.pool.lock().take(&address.to_owned());
             let is_reused = idle.is_some();
-            let (since, mut connection) = match idle {
-                Some((since, _)) if since.elapsed() >= MAX_CONNECTION_AGE => continue,
-                Some(idle) => idle,
-                None => {
-                    let connecting = Connection::connect_with_security(address, options(READ_TIMEOUT), &self.security);
-                    (Instant::now(), connecting.await?)
-                }
+            let mut connection = match idle {
+                Some(connection) => connection,
+                None => Connection::connect_with_security(address, options(READ_TIMEOUT), &self.security).await?,
             };
             match connection.call_negotiated(version, request).await {
                 // The broker may have restarted while the connection was idle.
                 Err(ClientError::Closed | ClientError::Io(_)) if is_reused => {}
                 Err(error) if !error.is_unsupported() => return Err(error),
                 outcome => {
-                    let mut state = self.state.lock();
-                    let idle = state.idle.entry(address.to_owned()).or_default();
-                    if idle.len() < MAX_IDLE_CONNECTIONS_PER_BROKER {
-                        idle.push((since, connection));
-                    }
+                    self.pool.lock().put(address.to_owned(), connection);
                     return outcome;
                 }
             }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use vltava_admin_messages::mirrors::Failure;
 use vltava_client::messages::{METADATA_VERSION, broker_addresses, metadata_request};
+use vltava_client::pool::Pool;
 use vltava_client::{ClientError, Connection, Options, Security};
 use vltava_host::task;
 use vltava_metadata::mirrors::MirrorSettings;
@@ -35,14 +36,15 @@ pub struct Source {
     pub subjects: Subjects,
     /// Dropped when a connection fails, so that the next one reads renewed key stores.
     security: Option<(Options, Security)>,
-    peers: BTreeMap<String, Connection>,
+    peers: Pool<String>,
     /// The address for requests that any broker can serve.
     preferred: String,
 }
 
 impl Source {
     pub fn new(settings: impl Into<Arc<MirrorSettings>>) -> Self {
-        let (brokers, cluster_id, subjects, peers, preferred) = Default::default();
+        let (brokers, cluster_id, subjects, preferred) = Default::default();
+        let peers = Pool::new(1, Duration::MAX);
         Self { settings: settings.into(), brokers, cluster_id, subjects, security: None, peers, preferred }
     }
 
@@ -59,7 +61,7 @@ impl Source {
             match self.call_at(&address, METADATA_VERSION, &request).await {
                 Ok(response) => {
                     self.brokers = broker_addresses(&response);
-                    self.peers.retain(|peer, _| *peer == address || self.brokers.values().any(|known| known == peer));
+                    self.peers.retain(|peer| *peer == address || self.brokers.values().any(|known| known == peer));
                     self.cluster_id = response.cluster_id.unwrap_or_default().to_string();
                     self.preferred = address;
                     let named = |topic: MetadataResponseTopic| Some((topic.name.as_ref()?.to_string(), topic));
@@ -96,7 +98,7 @@ impl Source {
         let address = self.address(broker)?;
         let mut peer = self.take_peer(&address).await?;
         let is_supported = peer.supports(api, version).await?;
-        self.peers.insert(address, peer);
+        self.peers.put(address, peer);
         Ok(is_supported)
     }
 
@@ -127,16 +129,15 @@ impl Source {
         newest: i16,
         request: &R,
     ) -> Result<R::Response, Failure> {
-        // A failed or cancelled call drops the connection, which may have a response outstanding.
         let mut peer = self.take_peer(address).await?;
         let response = peer.call_negotiated(newest, request).await;
         let response = response.map_err(|error| Failure::from(error).context(format!("source {address}")))?;
-        self.peers.insert(address.to_owned(), peer);
+        self.peers.put(address.to_owned(), peer);
         Ok(response)
     }
 
     async fn take_peer(&mut self, address: &str) -> Result<Connection, Failure> {
-        if let Some(peer) = self.peers.remove(address) {
+        if let Some(peer) = self.peers.take(&address.to_owned()) {
             return Ok(peer);
         }
         let connected = tokio::time::timeout(CONNECT_TIMEOUT, Box::pin(self.connect(address))).await;
