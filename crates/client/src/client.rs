@@ -11,22 +11,20 @@ use vltava_protocol::batch::{self, Record};
 use vltava_protocol::make;
 use vltava_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use vltava_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use vltava_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use vltava_protocol::messages::metadata_request::MetadataRequestTopic;
 use vltava_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use vltava_protocol::messages::{
-    CreateTopicsRequest, FetchRequest, InitProducerIdRequest, ListOffsetsRequest, MetadataRequest, MetadataResponse,
-    ProduceRequest, RequestResponsePair,
+    CreateTopicsRequest, FetchRequest, InitProducerIdRequest, MetadataResponse, ProduceRequest, RequestResponsePair,
 };
 use vltava_types::{HostPort, Offset, ProducerEpoch, ProducerId};
 
 use crate::error::check;
+use crate::messages::{METADATA_VERSION, broker_addresses, list_offsets_request, metadata_request};
+use crate::pool::Pool;
 use crate::versions::needs_controller;
 use crate::{ClientError, Connection, MAX_UNCOMPRESSED_BYTES, Options, Security};
 use selection::Selection;
 
 /// The newest request versions that identify topics by name.
-const METADATA_VERSION: i16 = 12;
 const PRODUCE_VERSION: i16 = 9;
 const FETCH_VERSION: i16 = 12;
 const LIST_OFFSETS_VERSION: i16 = 7;
@@ -41,7 +39,7 @@ pub struct Client {
     /// The address of each broker.
     brokers: BTreeMap<i32, String>,
     leaders: BTreeMap<(String, i32), i32>,
-    connections: BTreeMap<i32, Connection>,
+    connections: Pool<i32>,
     /// Selects the first broker to try when any broker can serve a request. Each failure advances it, because an
     /// isolated broker still responds, but with stale metadata.
     rotation: usize,
@@ -84,7 +82,7 @@ impl Client {
             security,
             brokers: BTreeMap::new(),
             leaders: BTreeMap::new(),
-            connections: BTreeMap::new(),
+            connections: Pool::new(1, Duration::MAX),
             rotation: 0,
             selection: Selection::default(),
             has_zookeeper: false,
@@ -102,20 +100,14 @@ impl Client {
         topics: Option<&[&str]>,
         create_missing: bool,
     ) -> Result<MetadataResponse, ClientError> {
-        let named = |name: &&str| make!(MetadataRequestTopic { name: Some((*name).into()) });
-        let request = make!(MetadataRequest {
-            topics: topics.map(|topics| topics.iter().map(named).collect()),
-            allow_auto_topic_creation: create_missing,
-        });
-        let response = self.call_any(METADATA_VERSION, &request).await?;
+        let response = self.call_any(METADATA_VERSION, &metadata_request(topics, create_missing)).await?;
         self.remember(&response);
         Ok(response)
     }
 
     fn remember(&mut self, response: &MetadataResponse) {
-        self.brokers = response.brokers.iter().map(|b| (b.node_id, format!("{}:{}", b.host, b.port))).collect();
-        let known = &self.brokers;
-        self.connections.retain(|broker, _| known.contains_key(broker));
+        self.brokers = broker_addresses(response);
+        self.connections.retain(|broker| self.brokers.contains_key(broker));
         for topic in &response.topics {
             let Some(name) = &topic.name else { continue };
             for partition in &topic.partitions {
@@ -207,9 +199,7 @@ impl Client {
         version: i16,
         request: &R,
     ) -> Result<R::Response, ClientError> {
-        // Remove the connection for the call, so that a failed or cancelled call never leaves one with a response
-        // outstanding.
-        let mut connection = match self.connections.remove(&broker) {
+        let mut connection = match self.connections.take(&broker) {
             Some(connection) => connection,
             None => {
                 let address = self.brokers.get(&broker).ok_or(ClientError::NoBroker)?;
@@ -219,7 +209,7 @@ impl Client {
         let outcome = connection.call_negotiated(version, request).await;
         if outcome.as_ref().err().is_none_or(ClientError::is_unsupported) {
             self.has_zookeeper = connection.has_zookeeper();
-            self.connections.insert(broker, connection);
+            self.connections.put(broker, connection);
         }
         outcome
     }
@@ -355,11 +345,7 @@ impl Client {
         partition: i32,
         timestamp: i64,
     ) -> Result<Offset, ClientError> {
-        let wanted = make!(ListOffsetsPartition { partition_index: partition, timestamp });
-        let request = make!(ListOffsetsRequest {
-            replica_id: -1,
-            topics: vec![make!(ListOffsetsTopic { name: topic.into(), partitions: vec![wanted] })],
-        });
+        let request = list_offsets_request([(topic, partition, timestamp)]);
         let leader = self.leader(topic, partition).await?;
         let response = self.call_broker(leader, LIST_OFFSETS_VERSION, &request).await?;
         let found = response.topics.first().and_then(|t| t.partitions.first()).ok_or(ClientError::Incomplete)?;

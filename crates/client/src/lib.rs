@@ -20,8 +20,12 @@ mod connection;
 pub mod consumer;
 mod error;
 mod link;
+#[doc(hidden)]
+pub mod messages;
 mod network;
 mod options;
+#[doc(hidden)]
+pub mod pool;
 pub mod producer;
 mod security;
 mod settings;

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vltava_admin_messages::mirrors::Failure;
+use vltava_client::messages::{METADATA_VERSION, broker_addresses, metadata_request};
+use vltava_client::pool::Pool;
 use vltava_client::{ClientError, Connection, Options, Security};
 use vltava_host::task;
 use vltava_metadata::mirrors::MirrorSettings;
-use vltava_protocol::make;
-use vltava_protocol::messages::metadata_request::MetadataRequestTopic;
+use vltava_protocol::messages::RequestResponsePair;
 use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
-use vltava_protocol::messages::{MetadataRequest, RequestResponsePair};
 use vltava_protocol::versions::ApiKey;
 use vltava_types::{ErrorCode, HostPort};
 
@@ -24,8 +24,6 @@ use crate::schemas::Subjects;
 /// For the connection, the handshake and the login together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 const DEFAULT_REQUEST_TIMEOUT_MS: u64 = 15_000;
-
-const METADATA_VERSION: i16 = 12;
 
 /// The source's topics by name. Each has its own error code.
 pub type Topics = BTreeMap<String, MetadataResponseTopic>;
@@ -38,14 +36,15 @@ pub struct Source {
     pub subjects: Subjects,
     /// Dropped when a connection fails, so that the next one reads renewed key stores.
     security: Option<(Options, Security)>,
-    peers: BTreeMap<String, Connection>,
+    peers: Pool<String>,
     /// The address for requests that any broker can serve.
     preferred: String,
 }
 
 impl Source {
     pub fn new(settings: impl Into<Arc<MirrorSettings>>) -> Self {
-        let (brokers, cluster_id, subjects, peers, preferred) = Default::default();
+        let (brokers, cluster_id, subjects, preferred) = Default::default();
+        let peers = Pool::new(1, Duration::MAX);
         Self { settings: settings.into(), brokers, cluster_id, subjects, security: None, peers, preferred }
     }
 
@@ -56,15 +55,13 @@ impl Source {
 
     /// Describes these topics, or all, and learns the brokers' addresses. Must precede other requests.
     pub async fn metadata(&mut self, topics: Option<Vec<&str>>) -> Result<Topics, Failure> {
-        let request = metadata_request(topics);
+        let request = metadata_request(topics.as_deref(), false);
         let mut failures = BTreeMap::new();
         for address in self.addresses() {
             match self.call_at(&address, METADATA_VERSION, &request).await {
                 Ok(response) => {
-                    let brokers = response.brokers.iter();
-                    self.brokers =
-                        brokers.map(|broker| (broker.node_id, format!("{}:{}", broker.host, broker.port))).collect();
-                    self.peers.retain(|peer, _| *peer == address || self.brokers.values().any(|known| known == peer));
+                    self.brokers = broker_addresses(&response);
+                    self.peers.retain(|peer| *peer == address || self.brokers.values().any(|known| known == peer));
                     self.cluster_id = response.cluster_id.unwrap_or_default().to_string();
                     self.preferred = address;
                     let named = |topic: MetadataResponseTopic| Some((topic.name.as_ref()?.to_string(), topic));
@@ -101,7 +98,7 @@ impl Source {
         let address = self.address(broker)?;
         let mut peer = self.take_peer(&address).await?;
         let is_supported = peer.supports(api, version).await?;
-        self.peers.insert(address, peer);
+        self.peers.put(address, peer);
         Ok(is_supported)
     }
 
@@ -132,16 +129,15 @@ impl Source {
         newest: i16,
         request: &R,
     ) -> Result<R::Response, Failure> {
-        // A failed or cancelled call drops the connection, which may have a response outstanding.
         let mut peer = self.take_peer(address).await?;
         let response = peer.call_negotiated(newest, request).await;
         let response = response.map_err(|error| Failure::from(error).context(format!("source {address}")))?;
-        self.peers.insert(address.to_owned(), peer);
+        self.peers.put(address.to_owned(), peer);
         Ok(response)
     }
 
     async fn take_peer(&mut self, address: &str) -> Result<Connection, Failure> {
-        if let Some(peer) = self.peers.remove(address) {
+        if let Some(peer) = self.peers.take(&address.to_owned()) {
             return Ok(peer);
         }
         let connected = tokio::time::timeout(CONNECT_TIMEOUT, Box::pin(self.connect(address))).await;
@@ -159,7 +155,8 @@ impl Source {
         connection.wait_for_slow_responses();
         // A broker answers this before a login, so only the next request shows that one is missing.
         connection.supports(ApiKey::Metadata, METADATA_VERSION).await?;
-        let metadata = connection.call_negotiated(METADATA_VERSION, &metadata_request(Some(vec![]))).await;
+        let no_topics: &[&str] = &[];
+        let metadata = connection.call_negotiated(METADATA_VERSION, &metadata_request(Some(no_topics), false)).await;
         let metadata = metadata.map_err(|error| {
             let mut failure = Failure::from(error);
             if failure.is_retriable && !security.protocol().uses_sasl() {
@@ -187,12 +184,6 @@ pub fn check(error_code: i16, permission: &str) -> Result<(), Failure> {
         Some(code) => Err(Failure::retriable(format!("the source answered {code}"))),
         None => Err(Failure::retriable(format!("the source answered with error {error_code}"))),
     }
-}
-
-fn metadata_request(topics: Option<Vec<&str>>) -> MetadataRequest {
-    let named = |name: &str| make!(MetadataRequestTopic { name: Some(name.into()) });
-    let topics = topics.map(|names| names.into_iter().map(named).collect());
-    make!(MetadataRequest { topics, allow_auto_topic_creation: false })
 }
 
 /// Reads the client settings and the key stores that they name.
