@@ -13,7 +13,7 @@ use vltava_host::task;
 use vltava_metadata::mirrors::{PartitionFlag, Phase};
 use vltava_protocol::batch::{BatchHeader, batches};
 use vltava_protocol::messages::fetch_response::PartitionData;
-use vltava_replica::partition::{Acks, Appended, Isolation, MirrorPosition, ReadRequest};
+use vltava_replica::partition::{Acks, Appended, Isolation, MirrorPosition, ReadMode, ReadRequest};
 use vltava_types::{LeaderEpoch, Offset, ProducerId};
 
 use crate::batches::source_producer_id;
@@ -357,7 +357,8 @@ impl Wanted {
             partition.replica.read_batch(leader_epoch, offset).map(Some)
         } else {
             let request = ReadRequest { max_bytes: 1, ..partition.read_request(offset, Isolation::ReadUncommitted) };
-            partition.replica.fetch(&request).map(|fetched| (!fetched.is_pending).then_some(fetched.read.records))
+            let fetched = partition.replica.read_records(&request, ReadMode::ColdCopy);
+            fetched.map(|fetched| (!fetched.is_pending).then_some(fetched.read.records))
         };
         let last = last.map_err(|code| Failure::retriable(format!("cannot read the last batch here: {code}")))?;
         Ok(last.map(|last| Local {

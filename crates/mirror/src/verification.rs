@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use vltava_admin_messages::mirrors::Failure;
 use vltava_admin_messages::mirrors::status::Verification;
 use vltava_host::task;
-use vltava_replica::partition::Isolation;
+use vltava_replica::partition::{Isolation, ReadMode};
 use vltava_types::{ErrorCode, LeaderEpoch, Offset};
 
 use crate::cursor::{Divergence, Step};
@@ -206,7 +206,8 @@ impl Reader<'_> {
         } else {
             let request = self.partition.read_request(offset, isolation);
             let replica = Arc::clone(&self.partition.replica);
-            let fetched = task::blocking(move || replica.fetch(&request)).await.map_err(unreadable)?;
+            let fetched = task::blocking(move || replica.read_records(&request, ReadMode::ColdCopy)).await;
+            let fetched = fetched.map_err(unreadable)?;
             if may_wait && fetched.is_pending {
                 return Ok(Read::Pending);
             }

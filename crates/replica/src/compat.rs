@@ -2,6 +2,10 @@
 //!
 //! An enum is re-exported, although that gives no warning, because variants cannot be imported through a type alias.
 
+use vltava_types::ErrorCode;
+
+use crate::partition::{FetchResult, ReadMode, ReadRequest, ReadResult};
+
 #[deprecated(since = "0.1.2", note = "renamed to `PartitionContext`")]
 pub type Surroundings = crate::partition::PartitionContext;
 
@@ -37,8 +41,34 @@ impl crate::partition::Partition {
         &self,
         offset: vltava_types::Offset,
         with_timestamp: bool,
-    ) -> Result<vltava_peer::positions::LagInfo, vltava_types::ErrorCode> {
+    ) -> Result<vltava_peer::positions::LagInfo, ErrorCode> {
         self.lag_info(offset, with_timestamp)
+    }
+
+    #[deprecated(since = "0.1.6", note = "use `read_records` with `ReadMode::ColdCopy`")]
+    pub fn read(&self, request: &ReadRequest) -> Result<ReadResult, ErrorCode> {
+        Ok(self.read_records(request, ReadMode::ColdCopy)?.read)
+    }
+
+    #[deprecated(since = "0.1.6", note = "use `read_records` with `ReadMode::ColdCopy`")]
+    pub fn fetch(&self, request: &ReadRequest) -> Result<FetchResult, ErrorCode> {
+        self.read_records(request, ReadMode::ColdCopy)
+    }
+
+    #[deprecated(since = "0.1.6", note = "use `read_records` with `ReadMode::Cold`")]
+    pub fn fetch_cold(&self, request: &ReadRequest) -> Result<FetchResult, ErrorCode> {
+        self.read_records(request, ReadMode::Cold)
+    }
+
+    #[deprecated(since = "0.1.6", note = "use `read_records` with `ReadMode::Warm`")]
+    pub fn fetch_warm(&self, request: &ReadRequest) -> Result<Option<FetchResult>, ErrorCode> {
+        Ok(Some(self.read_records(request, ReadMode::Warm)?).filter(|fetched| !fetched.is_cold))
+    }
+
+    #[deprecated(since = "0.1.6", note = "use `read_records` with `ReadMode::Warm`, and `on_fetched`")]
+    #[allow(deprecated)]
+    pub fn read_warm(&self, request: &ReadRequest) -> Result<Option<ReadResult>, ErrorCode> {
+        Ok(self.fetch_warm(request)?.map(|fetched| fetched.read).inspect(|read| self.on_fetched(read.record_bytes())))
     }
 }
 

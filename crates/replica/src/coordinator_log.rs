@@ -7,7 +7,7 @@ use tokio::sync::Notify;
 use vltava_protocol::batch::Origin;
 use vltava_types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
 
-use crate::partition::{Acks, AppendOptions, Isolation, Partition, ReadRequest, Subscription};
+use crate::partition::{Acks, AppendOptions, Isolation, Partition, ReadMode, ReadRequest, Subscription};
 
 /// What a coordinator needs from its partition. [`Partition`] is the only implementation outside tests.
 pub trait CoordinatorLog: Send + Sync + 'static {
@@ -79,7 +79,7 @@ impl CoordinatorLog for Partition {
             allow_follower: false,
         };
         loop {
-            match Self::read(self, &request) {
+            match self.read_records(&request, ReadMode::ColdCopy) {
                 // The records are lost for good, and the groups whose offsets are readable still need a coordinator.
                 Err(ErrorCode::CorruptMessage) if self.is_corruption_final() => {
                     let (from, to) = (request.offset, self.end_of_corruption(request.offset)?);
@@ -90,7 +90,7 @@ impl CoordinatorLog for Partition {
                     );
                     request.offset = to;
                 }
-                read => return read.map(|result| result.records),
+                fetched => return Ok(fetched?.read.records),
             }
         }
     }

@@ -79,7 +79,7 @@ pub(crate) use leader::{ReadSource, ThrottledSides};
 use lock::PartitionLock;
 pub(crate) use maintenance::IdleMark;
 pub use mirroring::MirrorPosition;
-pub use read::{FetchResult, Isolation, ReadRequest, ReadResult};
+pub use read::{FetchResult, Isolation, ReadMode, ReadRequest, ReadResult};
 pub(crate) use relocation::{COPY_BYTES, RelocationError};
 use role::Role;
 use status::{Event, Status};

@@ -22,7 +22,7 @@ use super::hosted::HostedPartition;
 use super::job::{Job, upgrade};
 use super::peers::leader_of;
 use crate::Broker;
-use crate::partition::Isolation;
+use crate::partition::{Isolation, ReadMode};
 use crate::peer_calls::unless_replaced;
 use crate::topic_creation::{default_topic, is_internal};
 
@@ -191,7 +191,8 @@ fn build(hosted: &HostedPartition, letters: &[DeadLetter], target: Target, copie
 /// Reads the batch of the first letter. Returns the letters' records in it, and the offset below which the log has no others.
 fn read_batch(hosted: &HostedPartition, letters: &[DeadLetter]) -> Result<(BTreeMap<Offset, Record>, Offset), String> {
     let (offset, mut records) = (letters[0].offset, BTreeMap::new());
-    let read = match hosted.log.fetch(&read_request(hosted, offset, 0, Isolation::ReadUncommitted)) {
+    let request = read_request(hosted, offset, 0, Isolation::ReadUncommitted);
+    let read = match hosted.log.read_records(&request, ReadMode::ColdCopy) {
         Err(ErrorCode::OffsetOutOfRange) => return Ok((records, hosted.log.log_start_offset())),
         Ok(fetched) if fetched.is_pending => return Err("it is being downloaded from the object store".to_owned()),
         fetched => fetched.map_err(|error| error.to_string())?.read,

@@ -56,6 +56,20 @@ pub enum Isolation {
     ReadCommitted,
 }
 
+/// Whether a read may wait for the disk, and how it returns its records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ReadMode {
+    /// Sets [`FetchResult::is_cold`] instead of waiting for the disk. Returns a long run of records as a file region.
+    Warm,
+    /// May wait for the disk. Returns a long run of records as a file region once it is verified.
+    Cold,
+    /// Like `Warm`, but into memory, for a caller that inspects the batches.
+    WarmCopy,
+    /// Like `Cold`, but into memory.
+    ColdCopy,
+}
+
 /// One partition of a Fetch.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadRequest {
@@ -116,6 +130,18 @@ pub struct FetchResult {
     pub aborted: Vec<AbortedTransaction>,
     /// The records are being downloaded. The partition's subscribers are woken when that ends.
     pub is_pending: bool,
+    /// A warm read left out the records. Read again in a cold mode, on a thread that may block.
+    pub is_cold: bool,
+}
+
+impl FetchResult {
+    const fn new(read: ReadResult) -> Self {
+        Self { read, aborted: vec![], is_pending: false, is_cold: false }
+    }
+
+    fn cold(read: ReadResult) -> Self {
+        Self { is_cold: true, ..Self::new(ReadResult { records: Bytes::new(), ..read }) }
+    }
 }
 
 impl Partition {
@@ -130,28 +156,37 @@ impl Partition {
         self.with_log(|log, _| log.active_base_offset() <= offset).unwrap_or(false)
     }
 
-    /// [`Partition::fetch`] without the aborted transactions.
-    pub fn read(&self, request: &ReadRequest) -> Result<ReadResult, ErrorCode> {
-        Ok(self.fetch(request)?.read)
+    /// Reads records for a client.
+    pub fn read_records(&self, request: &ReadRequest, mode: ReadMode) -> Result<FetchResult, ErrorCode> {
+        let fetched = loop {
+            match self.prepare_read(request)? {
+                (read, Source::None) => break FetchResult::new(read),
+                (read, Source::Remote(tier)) => break self.fetch_remote(&tier, request, read)?,
+                (read, Source::Local(readable)) => match self.read_local(request, mode, readable, read) {
+                    Ok(fetched) => break fetched,
+                    Err(StorageError::Truncated) => {}
+                    Err(error) => return Err(self.on_read_error(&error)),
+                },
+            }
+        };
+        if matches!(mode, ReadMode::WarmCopy | ReadMode::ColdCopy) {
+            self.on_fetched(fetched.read.record_bytes());
+        }
+        Ok(fetched)
     }
 
-    /// [`Partition::fetch_warm`] without the aborted transactions.
-    pub fn read_warm(&self, request: &ReadRequest) -> Result<Option<ReadResult>, ErrorCode> {
-        Ok(self.fetch_warm(request)?.map(|fetched| fetched.read).inspect(|read| self.on_fetched(read.record_bytes())))
+    /// Reads in [`ReadMode::WarmCopy`], and if the records are cold, again on a thread that may wait for the disk.
+    pub async fn fetch_copied(self: &Arc<Self>, request: ReadRequest) -> Result<FetchResult, ErrorCode> {
+        let fetched = self.read_records(&request, ReadMode::WarmCopy)?;
+        if !fetched.is_cold {
+            return Ok(fetched);
+        }
+        let partition = Arc::clone(self);
+        self.disk().cold_reads.run(move || partition.read_records(&request, ReadMode::ColdCopy)).await
     }
 
-    /// Reads for a client into memory. May wait for the disk.
-    pub fn fetch(&self, request: &ReadRequest) -> Result<FetchResult, ErrorCode> {
-        self.fetch_blocking(request, usize::MAX).inspect(|fetched| self.on_fetched(fetched.read.record_bytes()))
-    }
-
-    /// Like [`Partition::fetch`], but a long run of records is returned as a file region once it is verified.
-    pub fn fetch_cold(&self, request: &ReadRequest) -> Result<FetchResult, ErrorCode> {
-        self.fetch_blocking(request, MIN_COLD_REGION_BYTES)
-    }
-
-    /// Counts bytes that a client gets. [`Partition::fetch_warm`] and [`Partition::fetch_cold`] leave that to their caller,
-    /// because a waiting request may read records twice.
+    /// Counts bytes that a client gets. [`ReadMode::Warm`] and [`ReadMode::Cold`] leave that to the caller, because a
+    /// waiting request may read records twice.
     pub fn on_fetched(&self, bytes: usize) {
         self.traffic.fetched_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
@@ -162,92 +197,52 @@ impl Partition {
         self.read_bytes.load(Ordering::Relaxed)
     }
 
-    fn fetch_blocking(&self, request: &ReadRequest, min_region_bytes: usize) -> Result<FetchResult, ErrorCode> {
-        loop {
-            let (read, Readable { offset, reader, limits, .. }) = match self.prepare_read(request)? {
-                (read, Source::None) => return Ok(FetchResult { read, aborted: vec![], is_pending: false }),
-                (read, Source::Remote(tier)) => return self.fetch_remote(&tier, request, read),
-                (read, Source::Local(readable)) => (read, readable),
-            };
-            let limits = ReadLimits { max_bytes: limits.max_bytes.min(request.max_copied_bytes), ..limits };
-            let read = reader.read_with_region(offset, limits).and_then(|(records, region)| {
-                Ok(match region.filter(|region| region.len() >= min_region_bytes) {
-                    None => ReadResult { records: read_past_empty_batches(&reader, records, limits)?, ..read },
-                    region => ReadResult { region, ..read },
-                })
-            });
-            match read.and_then(|read| self.finish_read(request, &reader, read)) {
-                Err(StorageError::Truncated) => {}
-                fetched => return fetched.map_err(|error| self.on_read_error(&error)),
-            }
-        }
-    }
-
-    /// Reads for a client without waiting for the disk. If it returns `None`, call [`Partition::fetch`] on a thread
-    /// that may block. Long runs of records are returned as a file region.
-    pub fn fetch_warm(&self, request: &ReadRequest) -> Result<Option<FetchResult>, ErrorCode> {
-        self.fetch_without_waiting(request, MIN_REGION_BYTES)
-    }
-
-    /// Reads into memory, for a caller that inspects the batches. A read from the disk does not block the calling thread.
-    pub async fn fetch_copied(self: &Arc<Self>, request: ReadRequest) -> Result<FetchResult, ErrorCode> {
-        if let Some(fetched) = self.fetch_without_waiting(&request, usize::MAX)? {
-            self.on_fetched(fetched.read.record_bytes());
-            return Ok(fetched);
-        }
-        let partition = Arc::clone(self);
-        self.disk().cold_reads.run(move || partition.fetch(&request)).await
-    }
-
-    fn fetch_without_waiting(
+    /// Adds the records to `read`, without the partition lock.
+    fn read_local(
         &self,
         request: &ReadRequest,
-        min_region_bytes: usize,
-    ) -> Result<Option<FetchResult>, ErrorCode> {
-        loop {
-            let (read, Readable { offset, reader, limits, recent }) = match self.prepare_read(request)? {
-                (read, Source::None) => return Ok(Some(FetchResult { read, aborted: vec![], is_pending: false })),
-                (read, Source::Remote(tier)) => return self.fetch_remote(&tier, request, read).map(Some),
-                (read, Source::Local(readable)) => (read, readable),
-            };
-            let found = match recent {
-                Some(recent) => Ok(WarmRead::Bytes(recent.into_bytes())),
-                None => reader.read_warm(offset, limits, min_region_bytes, request.max_copied_bytes),
-            };
-            let read = match found {
-                Ok(WarmRead::Bytes(records)) => {
-                    let records = without_empty_batches(records);
-                    if end_of_empty_batch(&records).is_some() {
-                        // The search for the next record may cross many segments.
-                        return Ok(None);
-                    }
-                    Ok(ReadResult { records, ..read })
-                }
-                Ok(WarmRead::Region(region)) => Ok(ReadResult { region: Some(region), ..read }),
-                Ok(WarmRead::Cold) => return Ok(None),
-                Err(error) => Err(error),
-            };
-            match read.and_then(|read| self.finish_read(request, &reader, read)) {
-                Err(StorageError::Truncated) => {}
-                fetched => return fetched.map(Some).map_err(|error| self.on_read_error(&error)),
-            }
-        }
-    }
-
-    /// The aborted transactions come from the same snapshot as the records: compaction may have changed both since.
-    fn finish_read(
-        &self,
-        request: &ReadRequest,
-        reader: &LogReader,
-        read: ReadResult,
+        mode: ReadMode,
+        readable: Readable,
+        mut read: ReadResult,
     ) -> Result<FetchResult, StorageError> {
+        let Readable { offset, reader, limits, recent } = readable;
+        let min_region_bytes = match mode {
+            ReadMode::Warm => MIN_REGION_BYTES,
+            ReadMode::Cold => MIN_COLD_REGION_BYTES,
+            ReadMode::WarmCopy | ReadMode::ColdCopy => usize::MAX,
+        };
+        match mode {
+            ReadMode::Warm | ReadMode::WarmCopy => {
+                let found = match recent {
+                    Some(recent) => WarmRead::Bytes(recent.into_bytes()),
+                    None => reader.read_warm(offset, limits, min_region_bytes, request.max_copied_bytes)?,
+                };
+                match found {
+                    WarmRead::Bytes(records) => read.records = without_empty_batches(records),
+                    WarmRead::Region(region) => read.region = Some(region),
+                    WarmRead::Cold => return Ok(FetchResult::cold(read)),
+                }
+                if end_of_empty_batch(&read.records).is_some() {
+                    // The search for the next record may cross many segments.
+                    return Ok(FetchResult::cold(read));
+                }
+            }
+            ReadMode::Cold | ReadMode::ColdCopy => {
+                let limits = ReadLimits { max_bytes: limits.max_bytes.min(request.max_copied_bytes), ..limits };
+                match reader.read_with_region(offset, limits)? {
+                    (_, Some(region)) if region.len() >= min_region_bytes => read.region = Some(region),
+                    (records, _) => read.records = read_past_empty_batches(&reader, records, limits)?,
+                }
+            }
+        }
+        // The aborted transactions come from the same snapshot as the records: compaction may have changed both since.
         let is_filtered = request.isolation == Isolation::ReadCommitted && !mutation::is_off("txn-aborted-list");
         let aborted = match is_filtered.then(|| read.next_offset()).flatten() {
             Some(end_offset) => reader.aborted_transactions(request.offset..end_offset)?,
             None => vec![],
         };
         self.read_bytes.fetch_add(read.record_bytes() as u64, Ordering::Relaxed);
-        Ok(FetchResult { read, aborted, is_pending: false })
+        Ok(FetchResult { aborted, ..FetchResult::new(read) })
     }
 
     /// The followers that can serve a consumer at `offset`, with their log end offsets (KIP-392). Empty on a follower.

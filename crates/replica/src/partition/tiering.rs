@@ -365,7 +365,7 @@ impl Partition {
         let is_pending = found.is_none();
         let RemoteRead { records, aborted } = found.unwrap_or_default();
         let aborted = if is_filtered { aborted } else { vec![] };
-        Ok(FetchResult { read: ReadResult { records, ..read }, aborted, is_pending })
+        Ok(FetchResult { read: ReadResult { records, ..read }, aborted, is_pending, is_cold: false })
     }
 
     /// An estimate of an uploaded record's timestamp that needs no download: the largest of its segment.

@@ -28,7 +28,9 @@ use vltava_replication::{FetchPosition, FollowerSubscription};
 
 use crate::coordinator_log::CoordinatorLog;
 use crate::dirty_set::DirtySet;
-use crate::partition::{Acks, AppendError, Isolation, ReadRequest, ReadSource, Watcher};
+use crate::partition::{
+    Acks, AppendError, Isolation, Partition, ReadMode, ReadRequest, ReadResult, ReadSource, Watcher,
+};
 use cluster::{Cluster, append, batch, checkpointed_log_starts, partition_of, produce, read_all, until};
 
 const MIN_ISR_2: (&str, &str) = ("min.insync.replicas", "2");
@@ -168,6 +170,12 @@ fn stored_to(end: i64, id: u32) -> Acknowledge {
     Acknowledge { id, log_end_offset: Offset(end), durable_offset: Offset(end), log_start_offset: Offset(0) }
 }
 
+impl Partition {
+    fn consume(&self, request: &ReadRequest) -> Result<ReadResult, ErrorCode> {
+        Ok(self.read_records(request, ReadMode::ColdCopy)?.read)
+    }
+}
+
 fn from_offset(offset: i64) -> ReadRequest {
     ReadRequest {
         offset: Offset(offset),
@@ -213,7 +221,7 @@ async fn requests_with_an_older_or_newer_leader_epoch_are_rejected() {
     for (difference, code) in others {
         let asked = LeaderEpoch(current.value() + difference);
         let read = ReadRequest { current_leader_epoch: Some(asked), ..from_offset(0) };
-        assert_eq!(leader.read(&read).map(|read| read.records), Err(code));
+        assert_eq!(leader.consume(&read).map(|read| read.records), Err(code));
         assert_eq!(leader.earliest_offset(Some(asked)), Err(code));
         assert_eq!(leader.latest_offset(Isolation::ReadUncommitted, Some(asked)), Err(code));
         assert_eq!(leader.offset_for_timestamp(TimestampMs(0), Isolation::ReadUncommitted, Some(asked)), Err(code));
@@ -237,7 +245,7 @@ async fn a_diverged_fetcher_gets_the_diverging_epoch_and_no_records() {
     let leader = cluster.leader(id).await;
     produce(&leader, &["c", "d"]).await.expect("one replica is enough");
     // A consumer read up to offset 3 in the old epoch, which ended at offset 2.
-    let read = leader.read(&ReadRequest { last_fetched_epoch: old, ..from_offset(3) }).expect("the log is readable");
+    let read = leader.consume(&ReadRequest { last_fetched_epoch: old, ..from_offset(3) }).expect("the log is readable");
     assert!(read.records.is_empty());
     assert_eq!(read.diverging.map(|end| (Some(end.epoch), end.end_offset)), Some((old, Offset(2))));
     let current = leader.leader_epoch().expect("the replica is the leader");
@@ -518,7 +526,7 @@ async fn an_isolated_leader_commits_nothing_and_becomes_a_follower() {
     // The old leader stops serving when its session expires, and learns of the new leader later.
     cluster.broker(1).manager.set_fenced(true);
     assert!(matches!(append(&zombie, Acks::Leader, &batch(&["late"])), Err(AppendError::NotLeader)));
-    assert_eq!(zombie.read(&from_offset(0)).map(drop), Err(ErrorCode::NotLeaderOrFollower));
+    assert_eq!(zombie.consume(&from_offset(0)).map(drop), Err(ErrorCode::NotLeaderOrFollower));
     cluster.broker(1).manager.set_fenced(false);
     cluster.broker(1).link.reconnect();
     let outcome = zombie.wait_for_acks(Acks::All, &appended).await;
@@ -535,14 +543,14 @@ async fn a_leader_that_learns_of_a_newer_epoch_stops_serving_until_its_next_role
     let epoch = former.leader_epoch().expect("the replica is the leader");
     for code in [None, Some(ErrorCode::InvalidUpdateVersion), Some(ErrorCode::NotController)] {
         former.on_isr_rejected(epoch, PartitionEpoch(0), code);
-        assert!(former.read(&from_offset(0)).is_ok(), "{code:?} does not imply a new leader");
+        assert!(former.consume(&from_offset(0)).is_ok(), "{code:?} does not imply a new leader");
     }
     former.on_isr_rejected(LeaderEpoch(epoch.value() - 1), PartitionEpoch(0), Some(ErrorCode::FencedLeaderEpoch));
-    assert!(former.read(&from_offset(0)).is_ok(), "the rejection concerned an earlier epoch");
+    assert!(former.consume(&from_offset(0)).is_ok(), "the rejection concerned an earlier epoch");
 
     // The session is still valid, and the new image has not arrived.
     former.on_isr_rejected(epoch, PartitionEpoch(0), Some(ErrorCode::FencedLeaderEpoch));
-    assert_eq!(former.read(&from_offset(0)).map(drop), Err(ErrorCode::NotLeaderOrFollower));
+    assert_eq!(former.consume(&from_offset(0)).map(drop), Err(ErrorCode::NotLeaderOrFollower));
     let latest = former.latest_offset(Isolation::ReadUncommitted, None);
     assert_eq!(latest.map(drop), Err(ErrorCode::NotLeaderOrFollower));
     assert!(matches!(append(&former, Acks::Leader, &batch(&["late"])), Err(AppendError::NotLeader)));
@@ -554,7 +562,7 @@ async fn a_leader_that_learns_of_a_newer_epoch_stops_serving_until_its_next_role
     cluster.unfence(1);
     cluster.until_isr(id, &[1, 2, 3]).await;
     cluster.elect_preferred(id);
-    until("broker 1 leads and serves again", || former.read(&from_offset(0)).is_ok()).await;
+    until("broker 1 leads and serves again", || former.consume(&from_offset(0)).is_ok()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -577,7 +585,7 @@ async fn the_last_live_broker_answers_acks_all_with_not_enough_replicas_and_serv
     // Another broker may have led between the end of the session and the death of the others.
     assert!(matches!(append(&survivor, Acks::Leader, &batch(&["refused"])), Err(AppendError::NotLeader)));
     // This session ended without late heartbeats, during which a broker prepares to serve without one.
-    until("the leader serves reads", || survivor.read(&from_offset(0)).is_ok()).await;
+    until("the leader serves reads", || survivor.consume(&from_offset(0)).is_ok()).await;
     assert_eq!(read_all(&survivor), ["a"]);
 
     cluster.start_broker(2).await;
@@ -656,7 +664,7 @@ async fn a_follower_answers_a_retriable_error_for_offsets_above_its_log_end() {
     })
     .await;
     let read = |replica: &Arc<crate::partition::Partition>, offset, allow_follower| {
-        let read = replica.read(&ReadRequest { allow_follower, ..from_offset(offset) });
+        let read = replica.consume(&ReadRequest { allow_follower, ..from_offset(offset) });
         read.map(|read| !read.records.is_empty())
     };
     assert_eq!(read(&follower, 1, true), Ok(true));
@@ -908,7 +916,7 @@ async fn a_corrupt_replica_is_replaced_and_never_served() {
     produce(&leader, &["a", "b"]).await.expect("all are in sync");
     produce(&leader, &["c"]).await.expect("all are in sync");
     corrupt(&leader, 70);
-    assert_eq!(leader.read(&from_offset(0)).map(drop), Err(ErrorCode::KafkaStorageError));
+    assert_eq!(leader.consume(&from_offset(0)).map(drop), Err(ErrorCode::KafkaStorageError));
     assert!(!CoordinatorLog::is_serving(&*leader), "a coordinator would otherwise answer from memory");
     assert_eq!(cluster.broker(1).manager.offline_partitions(), [id]);
 
@@ -935,7 +943,7 @@ async fn a_corrupt_replica_keeps_its_log_while_it_can_be_elected() {
     let follower = cluster.replica(2, id).await;
     corrupt(&follower, 66);
     let read = ReadRequest { allow_follower: true, ..from_offset(0) };
-    assert_eq!(follower.read(&read).map(drop), Err(ErrorCode::KafkaStorageError));
+    assert_eq!(follower.consume(&read).map(drop), Err(ErrorCode::KafkaStorageError));
     // The controller may still elect this replica, and an empty leader would make the other replica truncate its log.
     tokio::time::sleep(Duration::from_millis(1200)).await;
     assert_eq!((follower.log_end_offset(), cluster.broker(2).manager.offline_partitions()), (Offset(1), vec![id]));
@@ -968,7 +976,7 @@ async fn an_isolated_corrupt_replica_does_not_reset_its_log_on_a_stale_image() {
 
     corrupt(&follower, 66);
     let read = ReadRequest { allow_follower: true, ..from_offset(0) };
-    assert_eq!(follower.read(&read).map(drop), Err(ErrorCode::KafkaStorageError));
+    assert_eq!(follower.consume(&read).map(drop), Err(ErrorCode::KafkaStorageError));
     tokio::time::sleep(Duration::from_millis(1200)).await;
     assert_eq!(cluster.broker(2).manager.offline_partitions(), [id], "the log was not reset");
     cluster.broker(2).link.reconnect();
@@ -987,7 +995,7 @@ async fn a_reset_replica_fetches_from_the_current_leader() {
     cluster.broker(1).link.delay_images();
     corrupt(&follower, 66);
     let read = ReadRequest { allow_follower: true, ..from_offset(0) };
-    assert_eq!(follower.read(&read).map(drop), Err(ErrorCode::KafkaStorageError));
+    assert_eq!(follower.consume(&read).map(drop), Err(ErrorCode::KafkaStorageError));
     cluster.report_offline(1);
     let earlier = cluster.quorum.image();
     cluster.reassign(id, &[3, 2, 1]);

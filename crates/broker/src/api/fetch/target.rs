@@ -12,7 +12,7 @@ use crate::api::request::routing::{epoch_of_client, hosted_partition};
 use crate::api::{Piece, RequestContext};
 use crate::fetch::read_replica::{Candidate, preferred_follower};
 use crate::fetch::sessions::{PartitionKey, PartitionUpdate, Position, TopicKey};
-use crate::partition::{FetchResult, Isolation, Partition, ReadRequest, ReadResult};
+use crate::partition::{FetchResult, Isolation, Partition, ReadMode, ReadRequest, ReadResult};
 
 /// The state of one partition during a request.
 pub struct Target {
@@ -220,13 +220,10 @@ impl Target {
         may_block: bool,
     ) -> Option<Result<FetchResult, ErrorCode>> {
         let partition = self.partition.as_ref()?;
-        let warm = partition.fetch_warm(&request).transpose();
-        self.was_cold = warm.is_none();
-        if warm.is_some() {
-            return warm;
-        }
-        if !may_block {
-            return partition.fetch_warm(&ReadRequest { max_bytes: 0, ..request }).transpose();
+        let warm = partition.read_records(&request, ReadMode::Warm);
+        self.was_cold = warm.as_ref().is_ok_and(|fetched| fetched.is_cold);
+        if !self.was_cold || !may_block {
+            return Some(warm);
         }
         let (disk, partition) = (partition.disk(), Arc::clone(partition));
         let unsent_records = broker.unsent_records.clone();
@@ -235,7 +232,8 @@ impl Target {
             let max_copied_bytes = request.max_copied_bytes.min(unsent_records.share());
             let lacked_memory = unsent_records.is_exhausted();
             let at_least_one_batch = request.at_least_one_batch && !lacked_memory;
-            (partition.fetch_cold(&ReadRequest { max_copied_bytes, at_least_one_batch, ..request }), lacked_memory)
+            let request = ReadRequest { max_copied_bytes, at_least_one_batch, ..request };
+            (partition.read_records(&request, ReadMode::Cold), lacked_memory)
         };
         let (read, lacked_memory) = disk.cold_reads.run(read).await;
         self.lacked_memory = lacked_memory;

@@ -7,7 +7,7 @@ use proptest::strategy::{Strategy as _, ValueTree as _};
 use proptest::test_runner::TestRunner;
 use vltava_acl::{AclBinding, Operation, PatternType, Permission, ResourceType};
 use vltava_broker::metrics::TopicCounter;
-use vltava_broker::partition::{Acks, AppendOptions, Isolation, Partition, ReadRequest};
+use vltava_broker::partition::{Acks, AppendOptions, Isolation, Partition, ReadMode, ReadRequest};
 use vltava_metadata::{MetadataRecord, PartitionChange};
 use vltava_protocol::batch::{Origin, batches};
 use vltava_protocol::messages::fetch_request::ForgottenTopic;
@@ -238,7 +238,7 @@ async fn a_cold_backlog_does_not_hold_up_new_records() {
         allow_follower: false,
     };
     let polled = consumer.poll(1).await;
-    let is_warm = partition(&broker, 20).fetch_warm(&request).expect("it leads").is_some();
+    let is_warm = !partition(&broker, 20).read_records(&request, ReadMode::Warm).expect("it leads").is_cold;
     assert!(records(&polled[&19]).is_empty());
     assert!(!is_warm || !records(&polled[&20]).is_empty());
     consumer.poll(1).await;

@@ -594,7 +594,7 @@ pub(super) fn read_all(partition: &Partition) -> Vec<String> {
             last_fetched_epoch: None,
             allow_follower: true,
         };
-        let read = partition.read(&request).expect("the log is readable");
+        let read = partition.consume(&request).expect("the log is readable");
         if read.records.is_empty() {
             return values;
         }

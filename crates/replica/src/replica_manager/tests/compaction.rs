@@ -51,7 +51,7 @@ async fn write(leader: &Arc<Partition>, batch: &Bytes) {
 async fn delete_and_compact(leader: &Arc<Partition>) {
     write(leader, &record_of_deleted_key(None)).await;
     let is_tombstone_removed = || {
-        let read = leader.read(&from_offset(1)).expect("readable");
+        let read = leader.consume(&from_offset(1)).expect("readable");
         let first = batches(&read.records).next().expect("a later batch exists").expect("whole batches");
         first.header.base_offset > Offset(1)
     };
@@ -68,7 +68,7 @@ fn consume(partition: &Partition) -> (BTreeMap<Bytes, String>, usize) {
     let mut offset = 0;
     while offset < partition.high_watermark().value() {
         let request = ReadRequest { max_bytes: 1 << 20, allow_follower: true, ..from_offset(offset) };
-        let read = partition.read(&request).expect("readable");
+        let read = partition.consume(&request).expect("readable");
         for batch in batches(&read.records) {
             let batch = batch.expect("whole batches");
             for record in records(&Bytes::copy_from_slice(batch.bytes), 1 << 20).expect("readable") {
@@ -233,7 +233,7 @@ async fn a_replica_that_copies_from_two_leaders_does_not_resurrect_a_deleted_key
         write(&first, &record_of_deleted_key(None)).await;
         let is_tombstone_removed = || {
             let request = ReadRequest { allow_follower: true, ..from_offset(deleted_at.value()) };
-            let read = second.read(&request).expect("readable");
+            let read = second.consume(&request).expect("readable");
             batches(&read.records).next().is_some_and(|next| next.expect("whole").header.base_offset > deleted_at)
         };
         let mut rounds = 10..1000;
@@ -401,6 +401,6 @@ async fn corruption_found_by_the_cleaner_leaves_the_other_batches_readable() {
     // This is the magic byte of the first batch.
     corrupt(&leader, 16);
     assert!(leader.cleanable_range(vltava_host::clock::now()).is_none());
-    assert_eq!(leader.read(&from_offset(0)).map(drop), Err(ErrorCode::CorruptMessage));
-    assert!(leader.read(&from_offset(1)).is_ok());
+    assert_eq!(leader.consume(&from_offset(0)).map(drop), Err(ErrorCode::CorruptMessage));
+    assert!(leader.consume(&from_offset(1)).is_ok());
 }

@@ -28,7 +28,7 @@ async fn a_leader_that_lost_its_first_segment_hands_over_to_a_follower_that_has_
 
     cluster.start_broker(1).await;
     cluster.elect_unclean(id);
-    let read = cluster.leader(id).await.read(&from_offset(0));
+    let read = cluster.leader(id).await.consume(&from_offset(0));
     assert_eq!(read.map(drop), Err(ErrorCode::NotLeaderOrFollower), "no consumer may skip the missing records");
     cluster.start_broker(2).await;
     cluster.until_reset(1, id).await;

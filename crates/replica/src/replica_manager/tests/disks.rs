@@ -92,7 +92,7 @@ async fn the_readable_batches_of_a_corrupt_last_copy_are_served() {
     let batch_size = fs::read(&path).expect("the segment").len() / 3;
     flip_bit(&path, batch_size + 66);
     let records_from = |offset| {
-        let read = leader.read(&crate::partition::ReadRequest { max_bytes: 1 << 20, ..from_offset(offset) });
+        let read = leader.consume(&crate::partition::ReadRequest { max_bytes: 1 << 20, ..from_offset(offset) });
         read.map(|read| read.records.len() / batch_size)
     };
     assert_eq!(records_from(0), Ok(1), "the batch before the corruption is served");
@@ -128,9 +128,9 @@ async fn the_last_copy_keeps_serving_after_a_start_that_finds_the_corruption() {
     })
     .await;
     let leader = cluster.leader(id).await;
-    assert_eq!(leader.read(&from_offset(0)).map(drop), Err(ErrorCode::CorruptMessage));
+    assert_eq!(leader.consume(&from_offset(0)).map(drop), Err(ErrorCode::CorruptMessage));
     for offset in [1, 2] {
-        assert_eq!(leader.read(&from_offset(offset)).map(|read| read.records.is_empty()), Ok(false), "{offset}");
+        assert_eq!(leader.consume(&from_offset(offset)).map(|read| read.records.is_empty()), Ok(false), "{offset}");
     }
     assert_eq!(produce(&leader, &["d"]).await, Ok(Offset(3)));
     drop(leader);
@@ -150,7 +150,7 @@ async fn a_corrupt_last_copy_is_reset_once_another_copy_exists() {
     cluster.until_isr(id, &[1]).await;
     until("the leader knows that it has the last copy", || leader.maximal_isr() == [BrokerId(1)]).await;
     flip_bit(&directory_of(&leader).join(FIRST_SEGMENT), 66);
-    assert_eq!(leader.read(&from_offset(0)).map(drop), Err(ErrorCode::CorruptMessage));
+    assert_eq!(leader.consume(&from_offset(0)).map(drop), Err(ErrorCode::CorruptMessage));
     let for_coordinator = CoordinatorLog::read(&*leader, Offset(0), 1 << 20);
     assert_eq!(for_coordinator, Err(ErrorCode::CorruptMessage), "broker 2 may return with the record");
     assert_eq!(produce(&leader, &["b"]).await, Ok(Offset(1)));
@@ -186,7 +186,7 @@ async fn a_shortened_segment_counts_as_corruption_and_not_as_a_disk_failure() {
     let leader = cluster.leader(id).await;
     produce(&leader, &["a"]).await.expect("the replica is the leader");
     fs::write(directory_of(&leader).join(FIRST_SEGMENT), b"").expect("the segment");
-    assert_eq!(leader.read(&from_offset(0)).map(drop), Err(ErrorCode::CorruptMessage));
+    assert_eq!(leader.consume(&from_offset(0)).map(drop), Err(ErrorCode::CorruptMessage));
     assert!(cluster.broker(1).manager.offline_log_dirs().is_empty());
 }
 
@@ -330,7 +330,7 @@ async fn the_leader_detects_a_follower_that_lost_only_its_first_segment() {
     drop(leader);
     assert!(cluster.shut_down(1).await);
     cluster.start_broker(2).await;
-    let read = cluster.replica(2, id).await.read(&ReadRequest { allow_follower: true, ..from_offset(0) });
+    let read = cluster.replica(2, id).await.consume(&ReadRequest { allow_follower: true, ..from_offset(0) });
     assert_eq!(read.map(drop), Err(ErrorCode::NotLeaderOrFollower), "no consumer may skip the missing records");
     assert!(cluster.shut_down(2).await);
     cluster.start_broker(1).await;
@@ -603,7 +603,7 @@ async fn a_leader_whose_disk_hangs_steps_down() {
     let hangs = hang_disk_of(&leader).await;
     let offline = || cluster.broker(1).manager.offline_partitions();
     until("only the partition with another replica is offline", || offline() == [id]).await;
-    let refused = leader.read(&from_offset(0)).map(drop);
+    let refused = leader.consume(&from_offset(0)).map(drop);
     assert_eq!(refused, Err(ErrorCode::NotLeaderOrFollower), "another leader may have committed more");
 
     cluster.report_offline(1);

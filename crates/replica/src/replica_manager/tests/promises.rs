@@ -19,8 +19,8 @@ async fn a_leader_serves_without_a_session_while_its_isr_follows_it() {
     cluster.kill(3).await;
     until("only the promise of broker 3 has expired", || !leader.is_serving() && pair.is_serving()).await;
     assert_eq!(produce(&pair, &["a"]).await, Ok(Offset(0)));
-    assert_eq!(leader.read(&from_offset(0)).map(|read| read.next_offset()), Ok(Some(Offset(1))));
-    assert_eq!(leader.read(&from_offset(2)).map(drop), Err(ErrorCode::NotLeaderOrFollower), "not out of range");
+    assert_eq!(leader.consume(&from_offset(0)).map(|read| read.next_offset()), Ok(Some(Offset(1))));
+    assert_eq!(leader.consume(&from_offset(2)).map(drop), Err(ErrorCode::NotLeaderOrFollower), "not out of range");
     assert_eq!(leader.latest_offset(Isolation::ReadUncommitted, None), Err(ErrorCode::NotLeaderOrFollower));
 }
 
@@ -47,6 +47,6 @@ async fn a_broker_learns_from_the_others_that_it_is_fenced() {
     until("the other brokers answer", || alone.is_serving()).await;
     assert_eq!(produce(&alone, &["a"]).await, Ok(Offset(0)));
     cluster.quorum.fence(BrokerId(1));
-    until("reads end", || alone.read(&from_offset(0)).map(drop) == Err(ErrorCode::NotLeaderOrFollower)).await;
+    until("reads end", || alone.consume(&from_offset(0)).map(drop) == Err(ErrorCode::NotLeaderOrFollower)).await;
     assert!(!alone.is_serving() && cluster.broker(1).manager.may_be_replaced());
 }

@@ -4,7 +4,7 @@ use vltava_protocol::batch::Origin;
 use vltava_types::{EndTxnMarker, ProducerIdAndEpoch};
 
 use super::*;
-use crate::partition::{AppendOptions, Appended, Partition};
+use crate::partition::{AppendOptions, Appended, Partition, ReadMode};
 
 /// The records are decades older than their markers, which would roll the segment, and a fetch stops at the end of a
 /// segment.
@@ -45,7 +45,7 @@ fn stable(replica: &Partition) -> Option<(i64, Vec<i64>)> {
         last_fetched_epoch: None,
         allow_follower: true,
     };
-    let fetched = replica.fetch(&request).ok()?;
+    let fetched = replica.read_records(&request, ReadMode::ColdCopy).ok()?;
     Some((fetched.read.last_stable_offset.0, fetched.aborted.iter().map(|aborted| aborted.first_offset.0).collect()))
 }
 
