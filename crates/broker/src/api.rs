@@ -6,7 +6,7 @@
 //! 2. Declare its permissions in that file, as `pub const ACCESS: Access<XRequest>`. See `request/access.rs`.
 //! 3. Declare the module here and list it in [`handlers!`]. An API that is not listed is neither advertised nor
 //!    accepted.
-//! 4. Give it an error response in `request/admission/error_responses.rs`, for requests that exceed the memory limit.
+//! 4. Give it an error response in `request/error_responses.rs`, for admission and authorization failures.
 //! 5. List the response's error code fields in `request/error_codes.rs`.
 
 mod add_offsets_to_txn;
@@ -85,7 +85,7 @@ use std::sync::{LazyLock, OnceLock};
 
 use bytes::Bytes;
 use vltava_protocol::frame::{FrameError, Header, MeasuredBody};
-use vltava_protocol::messages::{ApiVersion, KafkaRequest as _, KafkaResponse};
+use vltava_protocol::messages::{ApiVersion, FetchRequest, KafkaRequest as _, KafkaResponse, ProduceRequest};
 use vltava_protocol::versions::ApiKey;
 use vltava_security::Principal;
 
@@ -101,9 +101,10 @@ use request::answer::respond;
 pub use request::answer::{Answer, Piece, Refusal};
 pub(crate) use request::context::Caller;
 pub use request::context::{CatchUpTimeout, ConnectionInfo, RequestContext};
+use request::error_responses::{ErrorResponse, Failure};
 pub(crate) use request::grants::Grants;
 use request::memory::Budget;
-use request::throttle_time::ThrottleTime as _;
+use request::throttle_time::ThrottleTime;
 
 /// Declares the dispatch table: API, then the file that handles it.
 macro_rules! handlers {
@@ -139,6 +140,27 @@ macro_rules! handlers {
                 })*
                 _ => Err(Refusal::NotServed { name: header.api.name() }),
             }
+        }
+
+        /// The error response to a request that admission refuses. `None` if no response can report the failure, or if
+        /// that takes the request's entries and `body` is `None`.
+        fn respond_with_failure(
+            header: &Header,
+            body: Option<&MeasuredBody>,
+            failure: &Failure,
+            throttle_time_ms: i32,
+        ) -> Result<Option<Answer>, Refusal> {
+            let encode = match header.api {
+                // These versions have no error code.
+                ApiKey::DescribeLogDirs if header.version < 3 => return Ok(None),
+                ApiKey::Produce => encode_failure::<ProduceRequest>,
+                ApiKey::Fetch => encode_failure::<FetchRequest>,
+                $(api if api.code() == vltava_protocol::messages::$request::API_KEY.value() => {
+                    encode_failure::<vltava_protocol::messages::$request>
+                })*
+                _ => return Ok(None),
+            };
+            encode(header, body, failure, throttle_time_ms)
         }
     };
 }
@@ -267,6 +289,25 @@ async fn begin(
 /// Whether requests of this key are served.
 pub fn is_served(api: ApiKey) -> bool {
     matches!(api, ApiKey::Produce | ApiKey::Fetch) || HANDLED.contains(&api.code())
+}
+
+fn encode_failure<R: ErrorResponse<Response: ThrottleTime + 'static>>(
+    header: &Header,
+    body: Option<&MeasuredBody>,
+    failure: &Failure,
+    throttle_time_ms: i32,
+) -> Result<Option<Answer>, Refusal> {
+    let request = match body {
+        Some(body) => body.decode()?,
+        None if failure.is_top_level::<R>() => R::default(),
+        None => return Ok(None),
+    };
+    if !request.expects_response() {
+        return Ok(None);
+    }
+    let mut response = request.error_response(failure);
+    response.set_throttle_time(throttle_time_ms);
+    respond(header, &response).map(Some)
 }
 
 /// Encodes a response. For a repeatable request it first charges the frame to the budget; if that fails, admission

@@ -12,13 +12,10 @@ use crate::api::request::access::Access;
 use crate::topic_creation::CONSUMER_OFFSETS_TOPIC;
 use crate::transactions::{check_enabled, downgrade_fenced};
 
-pub const ACCESS: Access<AddOffsetsToTxnRequest> = Access::checked(
-    |context, request| {
-        context.authorize(Operation::Write, Resource::transactional_id(&request.transactional_id))?;
-        context.authorize(Operation::Read, Resource::group(&request.group_id))
-    },
-    |_, _, error| make!(AddOffsetsToTxnResponse { error_code: error.code() }),
-);
+pub const ACCESS: Access<AddOffsetsToTxnRequest> = Access::checked(|context, request| {
+    context.authorize(Operation::Write, Resource::transactional_id(&request.transactional_id))?;
+    context.authorize(Operation::Read, Resource::group(&request.group_id))
+});
 
 pub async fn handle(context: &RequestContext<'_>, request: AddOffsetsToTxnRequest) -> AddOffsetsToTxnResponse {
     let error = add(context, &request).await.err().unwrap_or(ErrorCode::None);

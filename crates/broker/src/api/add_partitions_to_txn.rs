@@ -18,13 +18,10 @@ use crate::topic_creation::is_internal;
 use crate::transactions::{check_enabled, downgrade_fenced};
 
 /// The later versions are for brokers, which have already authorized the producer.
-pub const ACCESS: Access<AddPartitionsToTxnRequest> = Access::checked(
-    |context, _| match context.version {
-        ..4 => Ok(()),
-        4.. => context.authorize(Operation::ClusterAction, Resource::CLUSTER),
-    },
-    |_, _, error| make!(AddPartitionsToTxnResponse { error_code: error.code() }),
-)
+pub const ACCESS: Access<AddPartitionsToTxnRequest> = Access::checked(|context, _| match context.version {
+    ..4 => Ok(()),
+    4.. => context.authorize(Operation::ClusterAction, Resource::CLUSTER),
+})
 .and_per_resource(&[(Operation::Write, ResourceType::TransactionalId), (Operation::Write, ResourceType::Topic)]);
 
 pub async fn handle(context: &AccessContext<'_>, request: AddPartitionsToTxnRequest) -> AddPartitionsToTxnResponse {

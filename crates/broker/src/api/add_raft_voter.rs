@@ -9,17 +9,14 @@ use vltava_types::ErrorCode;
 use crate::api::RequestContext;
 use crate::api::request::access::Access;
 use crate::api::request::audit::changes;
-use crate::api::request::refused::{ControllerTimeout, denied, error_fields, refuse};
+use crate::api::request::refused::{ControllerTimeout, error_fields, refuse};
 use crate::api::request::voter_changes::{change_voter, read_voter};
 
 /// Keeps the forwarded request small.
 const MAX_LISTENERS: usize = 100;
 
-pub const ACCESS: Access<AddRaftVoterRequest> = Access::cluster(Operation::Alter, |_, _, error| {
-    let (error_code, error_message) = error_fields::<()>(&Err(denied(error)));
-    make!(AddRaftVoterResponse { error_code, error_message })
-})
-.audited(changes::add_raft_voter);
+pub const ACCESS: Access<AddRaftVoterRequest> =
+    Access::cluster(Operation::Alter).with_denial_message().audited(changes::add_raft_voter);
 
 /// Always responds after the commit, which also satisfies a client that unsets `ack_when_committed`.
 pub async fn handle(context: &RequestContext<'_>, request: AddRaftVoterRequest) -> AddRaftVoterResponse {

@@ -25,8 +25,10 @@ use crate::api::request::security_changes::{decide, merge};
 /// An entity as the request names it: a name, or `None` for the default, by entity type.
 type Parts<'a> = BTreeMap<&'a str, Option<&'a str>>;
 
-pub const ACCESS: Access<AlterClientQuotasRequest> =
-    Access::cluster(Operation::AlterConfigs, |_, request, code| fail(&request, refuse(code, ""))).audited(changes);
+/// A denial lists the parts of each entity by type, as every response of the handler does.
+pub const ACCESS: Access<AlterClientQuotasRequest> = Access::cluster(Operation::AlterConfigs)
+    .denied_with(|_, request, code| fail(&request, refuse(code, "")))
+    .audited(changes);
 
 pub async fn handle(context: &AccessContext<'_>, request: AlterClientQuotasRequest) -> AlterClientQuotasResponse {
     if let Err(error) = check_count(request.entries.len(), MAX_CHANGES_PER_REQUEST, "quota entities") {

@@ -14,10 +14,10 @@ use vltava_types::{BrokerId, ErrorCode, PartitionIndex, TopicPartition};
 use crate::api::RequestContext;
 use crate::api::request::access::Access;
 use crate::api::request::audit::changes;
-use crate::api::request::refused::{ControllerTimeout, denied, error_fields, mismatched, refuse, unanswered};
+use crate::api::request::refused::{ControllerTimeout, error_fields, mismatched, refuse, unanswered};
 
 pub const ACCESS: Access<AlterPartitionReassignmentsRequest> =
-    Access::cluster(Operation::Alter, deny).audited(changes::alter_partition_reassignments);
+    Access::cluster(Operation::Alter).with_denial_message().audited(changes::alter_partition_reassignments);
 
 pub async fn handle(
     context: &RequestContext<'_>,
@@ -88,16 +88,4 @@ fn wanted(context: &RequestContext<'_>, request: &AlterPartitionReassignmentsReq
         }
     }
     wanted
-}
-
-fn deny(_: i16, request: AlterPartitionReassignmentsRequest, error: ErrorCode) -> AlterPartitionReassignmentsResponse {
-    let (error_code, error_message) = error_fields::<()>(&Err(denied(error)));
-    let responses = request.topics.into_iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|asked| {
-            let (partition_index, error_message) = (asked.partition_index, error_message.clone());
-            make!(ReassignablePartitionResponse { partition_index, error_code, error_message })
-        });
-        make!(ReassignableTopicResponse { partitions: partitions.collect(), name: topic.name })
-    });
-    make!(AlterPartitionReassignmentsResponse { responses: responses.collect(), error_code, error_message })
 }

@@ -16,7 +16,7 @@ use crate::api::request::audit::changes;
 use crate::api::request::routing::by_topic;
 
 pub const ACCESS: Access<AlterReplicaLogDirsRequest> =
-    Access::cluster(Operation::Alter, deny).audited(changes::alter_replica_log_dirs);
+    Access::cluster(Operation::Alter).audited(changes::alter_replica_log_dirs);
 
 /// Answers once the moves have begun. DescribeLogDirs shows them, as future replicas, until they are done.
 pub async fn handle(context: &RequestContext<'_>, request: AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse {
@@ -41,14 +41,4 @@ fn alter(context: &RequestContext<'_>, path: &str, topic: &str, partition: i32) 
         return Err(ErrorCode::UnknownTopicOrPartition);
     }
     context.broker.replicas.alter_log_dir(partition, Path::new(path))
-}
-
-pub(super) fn deny(_: i16, request: AlterReplicaLogDirsRequest, error: ErrorCode) -> AlterReplicaLogDirsResponse {
-    let results = request.dirs.into_iter().flat_map(|dir| dir.topics).map(|topic| {
-        let partitions = topic.partitions.into_iter().map(|partition_index| {
-            make!(AlterReplicaLogDirPartitionResult { partition_index, error_code: error.code() })
-        });
-        make!(AlterReplicaLogDirTopicResult { topic_name: topic.name, partitions: partitions.collect() })
-    });
-    make!(AlterReplicaLogDirsResponse { results: results.collect() })
 }

@@ -16,14 +16,12 @@ use super::request::refused::{error_fields, refuse};
 use super::request::share_requests::{Outcome, check_group, readable_topic, unknown_partition};
 use super::request::stored_offsets::StoredOffsets;
 
-pub const ACCESS: Access<AlterShareGroupOffsetsRequest> = Access::checked(
-    |context, request: &AlterShareGroupOffsetsRequest| {
+pub const ACCESS: Access<AlterShareGroupOffsetsRequest> =
+    Access::checked(|context, request: &AlterShareGroupOffsetsRequest| {
         context.authorize(Operation::Read, Resource::group(&request.group_id))
-    },
-    |_, _, error| make!(AlterShareGroupOffsetsResponse { error_code: error.code() }),
-)
-.and_per_resource(&[(Operation::Read, ResourceType::Topic)])
-.audited(changes::alter_share_group_offsets);
+    })
+    .and_per_resource(&[(Operation::Read, ResourceType::Topic)])
+    .audited(changes::alter_share_group_offsets);
 
 pub async fn handle(
     context: &AccessContext<'_>,

@@ -20,8 +20,9 @@ use crate::api::request::audit::change::{Change, USER_CHANGED};
 use crate::api::request::refused::{error_fields, refuse};
 use crate::api::request::security_changes::decide;
 
+/// A denial lists each user once and in order, as every response of the handler does.
 pub const ACCESS: Access<AlterUserScramCredentialsRequest> =
-    Access::cluster(Operation::Alter, |_, request, code| fail(&request, refuse(code, ""))).audited(changes);
+    Access::cluster(Operation::Alter).denied_with(|_, request, code| fail(&request, refuse(code, ""))).audited(changes);
 
 pub async fn handle(
     context: &AccessContext<'_>,

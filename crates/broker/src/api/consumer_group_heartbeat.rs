@@ -11,15 +11,13 @@ use crate::api::request::access::{Access, AccessContext};
 use crate::groups::settings::check_consumer_protocol;
 
 /// Named topics must all be describable. A pattern matches only topics that are.
-pub const ACCESS: Access<ConsumerGroupHeartbeatRequest> = Access::checked(
-    |context, request: &ConsumerGroupHeartbeatRequest| {
+pub const ACCESS: Access<ConsumerGroupHeartbeatRequest> =
+    Access::checked(|context, request: &ConsumerGroupHeartbeatRequest| {
         context.authorize(Operation::Read, Resource::group(&request.group_id))?;
         let mut topics = request.subscribed_topic_names.iter().flatten();
         topics.try_for_each(|topic| context.authorize(Operation::Describe, Resource::topic(topic)))
-    },
-    |_, _, error| make!(ConsumerGroupHeartbeatResponse { error_code: error.code() }),
-)
-.and_per_resource(&[(Operation::Describe, ResourceType::Topic)]);
+    })
+    .and_per_resource(&[(Operation::Describe, ResourceType::Topic)]);
 
 pub async fn handle(
     context: &AccessContext<'_>,

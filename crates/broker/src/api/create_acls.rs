@@ -13,21 +13,17 @@ use crate::api::RequestContext;
 use crate::api::describe_acls::check_authorizer;
 use crate::api::request::access::{Access, AccessContext};
 use crate::api::request::audit::change::{ACLS_CHANGED, Change};
+use crate::api::request::error_responses::{ErrorResponse, Failure};
 use crate::api::request::refused::{error_fields, refuse};
 use crate::api::request::security_changes::{decide, merge};
 
-pub const ACCESS: Access<CreateAclsRequest> =
-    Access::cluster(Operation::Alter, |_, request, code| fail(&request, refuse(code, ""))).audited(changes);
+pub const ACCESS: Access<CreateAclsRequest> = Access::cluster(Operation::Alter).audited(changes);
 
 pub async fn handle(context: &AccessContext<'_>, request: CreateAclsRequest) -> CreateAclsResponse {
     match create(context, &request.creations).await {
         Ok(results) => make!(CreateAclsResponse { results: results.iter().map(write).collect() }),
-        Err(error) => fail(&request, error),
+        Err(error) => request.error_response(&Failure::new(context.version, error)),
     }
-}
-
-fn fail(request: &CreateAclsRequest, error: ControllerError) -> CreateAclsResponse {
-    make!(CreateAclsResponse { results: vec![write(&Err(error)); request.creations.len()] })
 }
 
 async fn create(

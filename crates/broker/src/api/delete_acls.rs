@@ -13,23 +13,19 @@ use crate::api::RequestContext;
 use crate::api::describe_acls::check_authorizer;
 use crate::api::request::access::{Access, AccessContext};
 use crate::api::request::audit::change::{ACLS_CHANGED, Change};
+use crate::api::request::error_responses::{ErrorResponse, Failure};
 use crate::api::request::refused::{error_fields, refuse};
 use crate::api::request::security_changes::{decide, merge};
 
 type Deleted = Result<Vec<AclBinding>, ControllerError>;
 
-pub const ACCESS: Access<DeleteAclsRequest> =
-    Access::cluster(Operation::Alter, |_, request, code| fail(&request, refuse(code, ""))).audited(changes);
+pub const ACCESS: Access<DeleteAclsRequest> = Access::cluster(Operation::Alter).audited(changes);
 
 pub async fn handle(context: &AccessContext<'_>, request: DeleteAclsRequest) -> DeleteAclsResponse {
     match delete(context, &request.filters).await {
         Ok(results) => make!(DeleteAclsResponse { filter_results: results.iter().map(write).collect() }),
-        Err(error) => fail(&request, error),
+        Err(error) => request.error_response(&Failure::new(context.version, error)),
     }
-}
-
-fn fail(request: &DeleteAclsRequest, error: ControllerError) -> DeleteAclsResponse {
-    make!(DeleteAclsResponse { filter_results: vec![write(&Err(error)); request.filters.len()] })
 }
 
 async fn delete(context: &AccessContext<'_>, filters: &[DeleteAclsFilter]) -> Result<Vec<Deleted>, ControllerError> {

@@ -12,14 +12,12 @@ use super::request::refused::{error_fields, refuse};
 use super::request::share_requests::{Outcome, check_group, readable_topic};
 use super::request::stored_offsets::StoredOffsets;
 
-pub const ACCESS: Access<DeleteShareGroupOffsetsRequest> = Access::checked(
-    |context, request: &DeleteShareGroupOffsetsRequest| {
+pub const ACCESS: Access<DeleteShareGroupOffsetsRequest> =
+    Access::checked(|context, request: &DeleteShareGroupOffsetsRequest| {
         context.authorize(Operation::Delete, Resource::group(&request.group_id))
-    },
-    |_, _, error| make!(DeleteShareGroupOffsetsResponse { error_code: error.code() }),
-)
-.and_per_resource(&[(Operation::Read, ResourceType::Topic)])
-.audited(changes::delete_share_group_offsets);
+    })
+    .and_per_resource(&[(Operation::Read, ResourceType::Topic)])
+    .audited(changes::delete_share_group_offsets);
 
 pub async fn handle(
     context: &AccessContext<'_>,

@@ -10,8 +10,7 @@ use vltava_types::ErrorCode;
 use crate::api::request::access::{Access, AccessContext};
 use crate::api::request::refused::{error_fields, refuse};
 
-pub const ACCESS: Access<DescribeAclsRequest> =
-    Access::cluster(Operation::Describe, |_, _, code| respond(Err(refuse(code, ""))));
+pub const ACCESS: Access<DescribeAclsRequest> = Access::cluster(Operation::Describe);
 
 pub async fn handle(context: &AccessContext<'_>, request: DescribeAclsRequest) -> DescribeAclsResponse {
     respond(describe(context, &request))

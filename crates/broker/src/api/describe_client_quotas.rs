@@ -29,8 +29,9 @@ enum Wanted<'a> {
     Any,
 }
 
+/// The entries of a denial are null, as with every error of the handler.
 pub const ACCESS: Access<DescribeClientQuotasRequest> =
-    Access::cluster(Operation::DescribeConfigs, |_, _, code| respond(Err(refuse(code, ""))));
+    Access::cluster(Operation::DescribeConfigs).denied_with(|_, _, code| respond(Err(refuse(code, ""))));
 
 pub async fn handle(context: &AccessContext<'_>, request: DescribeClientQuotasRequest) -> DescribeClientQuotasResponse {
     respond(read(&request.components).map(|filter| {

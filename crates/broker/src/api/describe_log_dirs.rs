@@ -19,10 +19,7 @@ use crate::replica_manager::LogDirStatus;
 /// Topic and index of the partitions asked for; `None` asks for all.
 type Wanted = Option<BTreeSet<(String, i32)>>;
 
-pub const ACCESS: Access<DescribeLogDirsRequest> = Access::cluster(Operation::Describe, |version, _, error| {
-    // Before version 3, an empty list signals this error.
-    make!(DescribeLogDirsResponse { error_code: if version >= 3 { error.code() } else { 0 } })
-});
+pub const ACCESS: Access<DescribeLogDirsRequest> = Access::cluster(Operation::Describe);
 
 pub async fn handle(context: &RequestContext<'_>, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
     let wanted: Wanted = request.topics.as_ref().map(|topics| {

@@ -21,8 +21,7 @@ use crate::topic_creation::CLUSTER_METADATA_TOPIC;
 /// The request carries no timeout. An election takes less than this.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-pub const ACCESS: Access<DescribeQuorumRequest> =
-    Access::cluster(Operation::Describe, |_, _, error| make!(DescribeQuorumResponse { error_code: error.code() }));
+pub const ACCESS: Access<DescribeQuorumRequest> = Access::cluster(Operation::Describe);
 
 pub async fn handle(context: &RequestContext<'_>, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
     respond(&request, context.version, &*context.broker.controller, &context.image).await

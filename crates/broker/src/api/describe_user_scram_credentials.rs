@@ -14,8 +14,7 @@ use vltava_types::ErrorCode;
 use crate::api::request::access::{Access, AccessContext};
 use crate::api::request::refused::{error_fields, refuse};
 
-pub const ACCESS: Access<DescribeUserScramCredentialsRequest> =
-    Access::cluster(Operation::Describe, |_, request, code| deny(&request, code));
+pub const ACCESS: Access<DescribeUserScramCredentialsRequest> = Access::cluster(Operation::Describe);
 
 pub async fn handle(
     context: &AccessContext<'_>,
@@ -31,13 +30,6 @@ pub async fn handle(
     }
     let results = is_repeated.into_iter().map(|(user, is_repeated)| describe(stored, user, is_repeated));
     make!(DescribeUserScramCredentialsResponse { error_message: None, results: results.collect() })
-}
-
-fn deny(request: &DescribeUserScramCredentialsRequest, code: ErrorCode) -> DescribeUserScramCredentialsResponse {
-    let error_code = code.code();
-    let result = make!(DescribeUserScramCredentialsResult { error_code, error_message: None });
-    let results = vec![result; request.users.as_ref().map_or(0, Vec::len)];
-    make!(DescribeUserScramCredentialsResponse { error_code, error_message: None, results })
 }
 
 fn describe(stored: &ScramCredentials, user: &str, is_repeated: bool) -> DescribeUserScramCredentialsResult {

@@ -15,7 +15,7 @@ use vltava_types::{ErrorCode, PartitionIndex, TopicPartition};
 use crate::api::RequestContext;
 use crate::api::request::access::Access;
 use crate::api::request::audit::changes;
-use crate::api::request::refused::{ControllerTimeout, denied, error_fields, mismatched, refuse, unanswered};
+use crate::api::request::refused::{ControllerTimeout, error_fields, mismatched, refuse, unanswered};
 
 /// The controller gives up much sooner, but this broker may have skipped the images that showed the plan.
 const MAX_ELECTION_WAIT: Duration = Duration::from_secs(15);
@@ -24,8 +24,7 @@ const MAX_ELECTION_WAIT: Duration = Duration::from_secs(15);
 type Outcomes = BTreeMap<String, BTreeMap<i32, Result<(), ControllerError>>>;
 
 pub const ACCESS: Access<ElectLeadersRequest> =
-    Access::cluster(Operation::Alter, |version, request, error| respond(version, &request, &Err(denied(error))))
-        .audited(changes::elect_leaders);
+    Access::cluster(Operation::Alter).with_denial_message().audited(changes::elect_leaders);
 
 pub async fn handle(context: &RequestContext<'_>, request: ElectLeadersRequest) -> ElectLeadersResponse {
     respond(context.version, &request, &elect(context, &request).await)

@@ -9,10 +9,9 @@ use crate::api::RequestContext;
 use crate::api::request::access::Access;
 use crate::transactions::{check_enabled, downgrade_fenced};
 
-pub const ACCESS: Access<EndTxnRequest> = Access::checked(
-    |context, request| context.authorize(Operation::Write, Resource::transactional_id(&request.transactional_id)),
-    |_, _, error| make!(EndTxnResponse { error_code: error.code() }),
-);
+pub const ACCESS: Access<EndTxnRequest> = Access::checked(|context, request| {
+    context.authorize(Operation::Write, Resource::transactional_id(&request.transactional_id))
+});
 
 pub async fn handle(context: &RequestContext<'_>, request: EndTxnRequest) -> EndTxnResponse {
     match end(context, &request).await {

@@ -6,6 +6,7 @@
 mod reading;
 mod target;
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +26,7 @@ use vltava_types::{ErrorCode, LeaderEpoch, TopicId};
 
 use crate::api::configs::config_resources::configs;
 use crate::api::request::access::{Access, AccessContext};
+use crate::api::request::error_responses::{ErrorResponse, Failure};
 use crate::api::request::memory::ENTRY_BYTES;
 use crate::api::request::routing::{LeaderHints, isolation, node_endpoints};
 use crate::api::{Answer, Piece, Refusal, RequestContext};
@@ -187,7 +189,18 @@ fn refuse_replica(context: &RequestContext<'_>, request: FetchRequest) -> FetchR
     refuse_partitions(request, ErrorCode::TopicAuthorizationFailed)
 }
 
-pub(super) fn refuse_partitions(request: FetchRequest, error: ErrorCode) -> FetchResponse {
+impl ErrorResponse for FetchRequest {
+    const TOP_LEVEL_VERSIONS: Range<i16> = 7..i16::MAX;
+
+    fn error_response(self, failure: &Failure) -> FetchResponse {
+        if failure.is_top_level::<Self>() {
+            return make!(FetchResponse { error_code: failure.code() });
+        }
+        refuse_partitions(self, failure.error)
+    }
+}
+
+fn refuse_partitions(request: FetchRequest, error: ErrorCode) -> FetchResponse {
     let responses = request.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter();
         make!(FetchableTopicResponse {

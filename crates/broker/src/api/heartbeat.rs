@@ -10,10 +10,8 @@ use super::RequestContext;
 use super::request::access::Access;
 use super::request::routing::{hosted_partition_by_name, presumed_fenced};
 
-pub const ACCESS: Access<HeartbeatRequest> = Access::checked(
-    |context, request| context.authorize(Operation::Read, Resource::group(&request.group_id)),
-    |_, _, error| make!(HeartbeatResponse { error_code: error.code() }),
-);
+pub const ACCESS: Access<HeartbeatRequest> =
+    Access::checked(|context, request| context.authorize(Operation::Read, Resource::group(&request.group_id)));
 
 pub async fn handle(context: &RequestContext<'_>, request: HeartbeatRequest) -> HeartbeatResponse {
     let group_id = request.group_id.clone();

@@ -9,9 +9,7 @@ use crate::api::RequestContext;
 use crate::api::request::access::{Access, AccessContext};
 use crate::transactions::{check_enabled, downgrade_fenced};
 
-pub const ACCESS: Access<InitProducerIdRequest> = Access::checked(authorize, |_, _, error| {
-    make!(InitProducerIdResponse { error_code: error.code(), producer_id: -1, producer_epoch: -1 })
-});
+pub const ACCESS: Access<InitProducerIdRequest> = Access::checked(authorize);
 
 pub async fn handle(context: &AccessContext<'_>, request: InitProducerIdRequest) -> InitProducerIdResponse {
     let (error, producer) = match initialize(context, &request).await {

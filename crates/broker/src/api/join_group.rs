@@ -9,12 +9,8 @@ use vltava_types::ErrorCode;
 use super::RequestContext;
 use super::request::access::Access;
 
-pub const ACCESS: Access<JoinGroupRequest> = Access::checked(
-    |context, request| context.authorize(Operation::Read, Resource::group(&request.group_id)),
-    |version, _, error| {
-        make!(JoinGroupResponse { error_code: error.code(), protocol_name: (version < 7).then(Default::default) })
-    },
-);
+pub const ACCESS: Access<JoinGroupRequest> =
+    Access::checked(|context, request| context.authorize(Operation::Read, Resource::group(&request.group_id)));
 
 pub async fn handle(context: &RequestContext<'_>, mut request: JoinGroupRequest) -> JoinGroupResponse {
     if context.version == 0 {

@@ -9,10 +9,8 @@ use vltava_types::ErrorCode;
 use super::RequestContext;
 use super::request::access::Access;
 
-pub const ACCESS: Access<LeaveGroupRequest> = Access::checked(
-    |context, request| context.authorize(Operation::Read, Resource::group(&request.group_id)),
-    |_, _, error| make!(LeaveGroupResponse { error_code: error.code() }),
-);
+pub const ACCESS: Access<LeaveGroupRequest> =
+    Access::checked(|context, request| context.authorize(Operation::Read, Resource::group(&request.group_id)));
 
 pub async fn handle(context: &RequestContext<'_>, mut request: LeaveGroupRequest) -> LeaveGroupResponse {
     if context.version < 3 {

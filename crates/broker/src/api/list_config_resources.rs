@@ -14,9 +14,7 @@ use crate::api::RequestContext;
 use crate::api::configs::config_resource_type::ResourceType;
 use crate::api::request::access::Access;
 
-pub const ACCESS: Access<ListConfigResourcesRequest> = Access::cluster(Operation::DescribeConfigs, |_, _, error| {
-    make!(ListConfigResourcesResponse { error_code: error.code() })
-});
+pub const ACCESS: Access<ListConfigResourcesRequest> = Access::cluster(Operation::DescribeConfigs);
 
 pub async fn handle(context: &RequestContext<'_>, request: ListConfigResourcesRequest) -> ListConfigResourcesResponse {
     let Some(types) = wanted(context.version, &request.resource_types) else {

@@ -11,13 +11,13 @@ use vltava_protocol::messages::list_partition_reassignments_response::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
 use vltava_protocol::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
-use vltava_types::{BrokerId, ErrorCode, PartitionIndex, TopicPartition};
+use vltava_types::{BrokerId, PartitionIndex, TopicPartition};
 
 use crate::api::RequestContext;
 use crate::api::request::access::Access;
-use crate::api::request::refused::{denied, error_fields};
 
-pub const ACCESS: Access<ListPartitionReassignmentsRequest> = Access::cluster(Operation::Describe, deny);
+pub const ACCESS: Access<ListPartitionReassignmentsRequest> =
+    Access::cluster(Operation::Describe).with_denial_message();
 
 /// Whether a partition's move is hidden from this client. Kafka's tool refuses to start a reassignment while it sees any
 /// other, and takes the length of a moving partition's replica list for its replication factor.
@@ -75,14 +75,4 @@ fn describe<'a>(
         .collect();
     let is_moving = !partitions.is_empty();
     is_moving.then(|| make!(OngoingTopicReassignment { name: topic.name.as_str().into(), partitions }))
-}
-
-fn deny(_: i16, request: ListPartitionReassignmentsRequest, error: ErrorCode) -> ListPartitionReassignmentsResponse {
-    let (error_code, error_message) = error_fields::<()>(&Err(denied(error)));
-    let topics = request.topics.into_iter().flatten().map(|topic| {
-        let indexes = topic.partition_indexes.into_iter();
-        let partitions = indexes.map(|partition_index| make!(OngoingPartitionReassignment { partition_index }));
-        make!(OngoingTopicReassignment { name: topic.name, partitions: partitions.collect() })
-    });
-    make!(ListPartitionReassignmentsResponse { error_code, error_message, topics: topics.collect() })
 }

@@ -10,13 +10,13 @@ use vltava_types::{ErrorCode, PartitionIndex, TopicId};
 
 use super::join_group::caller;
 use super::request::access::{Access, AccessContext};
+use super::request::error_responses::{ErrorResponse, Failure};
 use super::request::offset_resets;
 use super::request::routing::merge_topics;
 
-pub const ACCESS: Access<OffsetCommitRequest> = Access::checked(
-    |context, request: &OffsetCommitRequest| context.authorize(Operation::Read, Resource::group(&request.group_id)),
-    |_, request, error| deny(&request, error),
-)
+pub const ACCESS: Access<OffsetCommitRequest> = Access::checked(|context, request: &OffsetCommitRequest| {
+    context.authorize(Operation::Read, Resource::group(&request.group_id))
+})
 .and_per_resource(&[(Operation::Read, ResourceType::Topic)]);
 
 pub async fn handle(context: &AccessContext<'_>, request: OffsetCommitRequest) -> OffsetCommitResponse {
@@ -70,9 +70,11 @@ pub(super) async fn commit_existing<F: Future<Output = Outcome<OffsetCommitRespo
     make!(OffsetCommitResponse { topics })
 }
 
-pub(super) fn deny(request: &OffsetCommitRequest, error: ErrorCode) -> OffsetCommitResponse {
-    let topics = request.topics.iter().map(|topic| with_error(topic, &topic.partitions, error));
-    make!(OffsetCommitResponse { topics: topics.collect() })
+impl ErrorResponse for OffsetCommitRequest {
+    fn error_response(self, failure: &Failure) -> OffsetCommitResponse {
+        let topics = self.topics.iter().map(|topic| with_error(topic, &topic.partitions, failure.error));
+        make!(OffsetCommitResponse { topics: topics.collect() })
+    }
 }
 
 /// Authorizes a topic and fills in its name or id, whichever the request version omits.

@@ -14,10 +14,9 @@ use super::request::audit::changes;
 use super::request::routing::merge_topics;
 use super::request::stored_offsets::StoredOffsets;
 
-pub const ACCESS: Access<OffsetDeleteRequest> = Access::checked(
-    |context, request: &OffsetDeleteRequest| context.authorize(Operation::Delete, Resource::group(&request.group_id)),
-    |_, _, error| make!(OffsetDeleteResponse { error_code: error.code() }),
-)
+pub const ACCESS: Access<OffsetDeleteRequest> = Access::checked(|context, request: &OffsetDeleteRequest| {
+    context.authorize(Operation::Delete, Resource::group(&request.group_id))
+})
 .and_per_resource(&[(Operation::Read, ResourceType::Topic)])
 .audited(changes::offset_delete);
 

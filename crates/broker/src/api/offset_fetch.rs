@@ -1,6 +1,7 @@
 //! OffsetFetch: returns a group's committed offsets. From version 8 on, a request may name several groups.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use futures::future::join_all;
 use vltava_acl::{Operation, Resource, ResourceType};
@@ -16,6 +17,7 @@ use vltava_types::{ErrorCode, LeaderEpoch, TopicId};
 
 use super::Refusal;
 use super::request::access::{Access, AccessContext};
+use super::request::error_responses::{ErrorResponse, Failure};
 
 /// The most groups of a request that are fetched concurrently.
 const MAX_CONCURRENT_GROUPS: usize = 64;
@@ -31,12 +33,16 @@ pub async fn handle(context: &AccessContext<'_>, request: OffsetFetchRequest) ->
     single_group(fetch(context, only_group(request), require_stable, true).await)
 }
 
-pub(super) fn deny(version: i16, request: OffsetFetchRequest, error: ErrorCode) -> OffsetFetchResponse {
-    if version >= 8 {
-        let groups = request.groups.iter().map(|group| group_error(version, group, error));
-        return make!(OffsetFetchResponse { groups: groups.collect() });
+impl ErrorResponse for OffsetFetchRequest {
+    const TOP_LEVEL_VERSIONS: Range<i16> = 2..8;
+
+    fn error_response(self, failure: &Failure) -> OffsetFetchResponse {
+        if failure.version >= 8 {
+            let groups = self.groups.iter().map(|group| group_error(failure.version, group, failure.error));
+            return make!(OffsetFetchResponse { groups: groups.collect() });
+        }
+        single_group(group_error(failure.version, &only_group(self), failure.error))
     }
-    single_group(group_error(version, &only_group(request), error))
 }
 
 /// Never fetches the same group twice concurrently, so the uncharged memory cannot exceed the stored offsets.

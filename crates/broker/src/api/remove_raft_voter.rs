@@ -8,17 +8,14 @@ use vltava_protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse}
 use crate::api::RequestContext;
 use crate::api::request::access::Access;
 use crate::api::request::audit::changes;
-use crate::api::request::refused::{ControllerTimeout, denied, error_fields};
+use crate::api::request::refused::{ControllerTimeout, error_fields};
 use crate::api::request::voter_changes::{change_voter, read_voter};
 
 /// The request carries no timeout. This is less than clients wait by default.
 const TIMEOUT_MS: i32 = 20_000;
 
-pub const ACCESS: Access<RemoveRaftVoterRequest> = Access::cluster(Operation::Alter, |_, _, error| {
-    let (error_code, error_message) = error_fields::<()>(&Err(denied(error)));
-    make!(RemoveRaftVoterResponse { error_code, error_message })
-})
-.audited(changes::remove_raft_voter);
+pub const ACCESS: Access<RemoveRaftVoterRequest> =
+    Access::cluster(Operation::Alter).with_denial_message().audited(changes::remove_raft_voter);
 
 pub async fn handle(context: &RequestContext<'_>, request: RemoveRaftVoterRequest) -> RemoveRaftVoterResponse {
     let (error_code, error_message) = error_fields(&remove(context, &request).await);

@@ -7,6 +7,7 @@ pub(crate) mod audit;
 pub(super) mod catch_up;
 pub(super) mod context;
 pub(crate) mod error_codes;
+pub(super) mod error_responses;
 pub(super) mod grants;
 pub(crate) mod memory;
 pub(super) mod mutation_quota;

@@ -19,11 +19,9 @@ use super::request::share_requests::{
 };
 use crate::shares::sessions::SessionRequest;
 
-pub const ACCESS: Access<ShareAcknowledgeRequest> = Access::checked(
-    |context, request: &ShareAcknowledgeRequest| authorize_group(context, request.group_id.as_ref()),
-    |_, _, error| make!(ShareAcknowledgeResponse { error_code: error.code() }),
-)
-.and_per_resource(&[(Operation::Read, ResourceType::Topic)]);
+pub const ACCESS: Access<ShareAcknowledgeRequest> =
+    Access::checked(|context, request: &ShareAcknowledgeRequest| authorize_group(context, request.group_id.as_ref()))
+        .and_per_resource(&[(Operation::Read, ResourceType::Topic)]);
 
 pub async fn handle(context: &AccessContext<'_>, request: ShareAcknowledgeRequest) -> ShareAcknowledgeResponse {
     let outcome = serve(context, &request).await;

@@ -31,11 +31,9 @@ use crate::shares::sessions::SessionRequest;
 use poll::{Fetched, Poll};
 
 /// Every request of a session authorizes all of the session's partitions again.
-pub const ACCESS: Access<ShareFetchRequest> = Access::checked(
-    |context, request: &ShareFetchRequest| authorize_group(context, request.group_id.as_ref()),
-    |_, _, error| make!(ShareFetchResponse { error_code: error.code() }),
-)
-.and_per_resource(&[(Operation::Read, ResourceType::Topic)]);
+pub const ACCESS: Access<ShareFetchRequest> =
+    Access::checked(|context, request: &ShareFetchRequest| authorize_group(context, request.group_id.as_ref()))
+        .and_per_resource(&[(Operation::Read, ResourceType::Topic)]);
 
 pub async fn handle(context: &AccessContext<'_>, request: ShareFetchRequest) -> ShareFetchResponse {
     let outcome = serve(context, &request).await;

@@ -11,14 +11,12 @@ use super::request::access::Access;
 use super::request::refused::{error_fields, refuse};
 use super::request::share_requests::member;
 
-pub const ACCESS: Access<ShareGroupHeartbeatRequest> = Access::checked(
-    |context, request: &ShareGroupHeartbeatRequest| {
+pub const ACCESS: Access<ShareGroupHeartbeatRequest> =
+    Access::checked(|context, request: &ShareGroupHeartbeatRequest| {
         context.authorize(Operation::Read, Resource::group(&request.group_id))?;
         let mut topics = request.subscribed_topic_names.iter().flatten();
         topics.try_for_each(|topic| context.authorize(Operation::Describe, Resource::topic(topic)))
-    },
-    |_, _, error| make!(ShareGroupHeartbeatResponse { error_code: error.code() }),
-);
+    });
 
 pub async fn handle(context: &RequestContext<'_>, request: ShareGroupHeartbeatRequest) -> ShareGroupHeartbeatResponse {
     let outcome = async {

@@ -15,10 +15,9 @@ use crate::api::request::audit::changes;
 use crate::groups::settings::check_streams_protocol;
 use crate::topic_creation::{self, is_internal, is_valid_name};
 
-pub const ACCESS: Access<Request> = Access::checked(
-    |context, request: &Request| context.authorize(Operation::Read, Resource::group(&request.group_id)),
-    |_, _, error| make!(Response { error_code: error.code() }),
-)
+pub const ACCESS: Access<Request> = Access::checked(|context, request: &Request| {
+    context.authorize(Operation::Read, Resource::group(&request.group_id))
+})
 .and_per_resource(&[
     (Operation::Describe, ResourceType::Topic),
     (Operation::Create, ResourceType::Cluster),

@@ -8,10 +8,8 @@ use vltava_types::ErrorCode;
 use super::RequestContext;
 use super::request::access::Access;
 
-pub const ACCESS: Access<SyncGroupRequest> = Access::checked(
-    |context, request| context.authorize(Operation::Read, Resource::group(&request.group_id)),
-    |_, _, error| make!(SyncGroupResponse { error_code: error.code() }),
-);
+pub const ACCESS: Access<SyncGroupRequest> =
+    Access::checked(|context, request| context.authorize(Operation::Read, Resource::group(&request.group_id)));
 
 pub async fn handle(context: &RequestContext<'_>, request: SyncGroupRequest) -> SyncGroupResponse {
     let names_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();

@@ -13,8 +13,9 @@ use vltava_protocol::messages::{
 use vltava_types::{ErrorCode, ProducerEpoch, ProducerId, TopicPartition};
 
 use super::RequestContext;
-use super::offset_commit::{self, commit_existing};
+use super::offset_commit::commit_existing;
 use crate::api::request::access::{Access, AccessContext};
+use crate::api::request::error_responses::{ErrorResponse, Failure};
 use crate::shards::log::Transaction;
 use crate::topic_creation::CONSUMER_OFFSETS_TOPIC;
 use crate::transactions;
@@ -25,13 +26,10 @@ const FIRST_V2_VERSION: i16 = 5;
 /// From this version on, ids take the place of topic names (KIP-1319).
 const FIRST_TOPIC_ID_VERSION: i16 = 6;
 
-pub const ACCESS: Access<TxnOffsetCommitRequest> = Access::checked(
-    |context, request: &TxnOffsetCommitRequest| {
-        context.authorize(Operation::Write, Resource::transactional_id(&request.transactional_id))?;
-        context.authorize(Operation::Read, Resource::group(&request.group_id))
-    },
-    |_, request, error| deny(&request, error),
-)
+pub const ACCESS: Access<TxnOffsetCommitRequest> = Access::checked(|context, request: &TxnOffsetCommitRequest| {
+    context.authorize(Operation::Write, Resource::transactional_id(&request.transactional_id))?;
+    context.authorize(Operation::Read, Resource::group(&request.group_id))
+})
 .and_per_resource(&[(Operation::Read, ResourceType::Topic)]);
 
 pub async fn handle(context: &AccessContext<'_>, request: TxnOffsetCommitRequest) -> TxnOffsetCommitResponse {
@@ -124,6 +122,8 @@ fn from_offset_commit(response: OffsetCommitResponse) -> TxnOffsetCommitResponse
     make!(TxnOffsetCommitResponse { topics: topics.collect() })
 }
 
-pub(super) fn deny(request: &TxnOffsetCommitRequest, error: ErrorCode) -> TxnOffsetCommitResponse {
-    from_offset_commit(offset_commit::deny(&to_offset_commit(request), error))
+impl ErrorResponse for TxnOffsetCommitRequest {
+    fn error_response(self, failure: &Failure) -> TxnOffsetCommitResponse {
+        from_offset_commit(to_offset_commit(&self).error_response(failure))
+    }
 }

@@ -10,13 +10,10 @@ use vltava_types::{BrokerId, ErrorCode};
 use crate::api::RequestContext;
 use crate::api::request::access::Access;
 use crate::api::request::audit::changes;
-use crate::api::request::refused::{denied, error_fields, mismatched, unanswered};
+use crate::api::request::refused::{error_fields, mismatched, unanswered};
 
-pub const ACCESS: Access<UnregisterBrokerRequest> = Access::cluster(Operation::Alter, |_, _, error| {
-    let (error_code, error_message) = error_fields::<()>(&Err(denied(error)));
-    make!(UnregisterBrokerResponse { error_code, error_message })
-})
-.audited(changes::unregister_broker);
+pub const ACCESS: Access<UnregisterBrokerRequest> =
+    Access::cluster(Operation::Alter).with_denial_message().audited(changes::unregister_broker);
 
 pub async fn handle(context: &RequestContext<'_>, request: UnregisterBrokerRequest) -> UnregisterBrokerResponse {
     let deadline = Instant::now() + context.broker.config.network.request_timeout;

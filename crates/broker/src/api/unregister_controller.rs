@@ -15,7 +15,7 @@ use vltava_types::{BrokerId, ErrorCode};
 use crate::api::RequestContext;
 use crate::api::request::access::Access;
 use crate::api::request::audit::changes;
-use crate::api::request::refused::{denied, error_fields, refuse, unanswered};
+use crate::api::request::refused::{error_fields, refuse, unanswered};
 use crate::controller::ReplicaStatus;
 
 /// The leader needs about half of this to drop an observer. Clients wait longer by default.
@@ -27,8 +27,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub const ACCESS: Access<UnregisterControllerRequest> =
-    Access::cluster(Operation::Alter, |_, _, error| respond(&Err(denied(error))))
-        .audited(changes::unregister_controller);
+    Access::cluster(Operation::Alter).with_denial_message().audited(changes::unregister_controller);
 
 pub async fn handle(
     context: &RequestContext<'_>,

@@ -14,7 +14,7 @@ use vltava_types::ErrorCode;
 use crate::api::RequestContext;
 use crate::api::request::access::Access;
 use crate::api::request::audit::changes;
-use crate::api::request::refused::{denied, error_fields, refuse, unanswered};
+use crate::api::request::refused::{error_fields, refuse, unanswered};
 
 /// Keeps the forwarded request within the size of a peer message.
 const MAX_UPDATES: usize = 100;
@@ -22,11 +22,8 @@ const MAX_UPDATES: usize = 100;
 const UPGRADE: i8 = 1;
 const UNSAFE_DOWNGRADE: i8 = 3;
 
-pub const ACCESS: Access<UpdateFeaturesRequest> = Access::cluster(Operation::Alter, |_, _, error| {
-    let (error_code, error_message) = error_fields::<()>(&Err(denied(error)));
-    make!(UpdateFeaturesResponse { error_code, error_message })
-})
-.audited(changes::update_features);
+pub const ACCESS: Access<UpdateFeaturesRequest> =
+    Access::cluster(Operation::Alter).with_denial_message().audited(changes::update_features);
 
 pub async fn handle(context: &RequestContext<'_>, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
     let outcome = update(context, &request).await;

@@ -14,21 +14,19 @@ use vltava_types::{EndTxnMarker, ErrorCode, ProducerIdAndEpoch};
 use crate::api::RequestContext;
 use crate::api::request::access::Access;
 use crate::api::request::audit::changes;
+use crate::api::request::error_responses::{ErrorResponse, Failure};
 use crate::api::request::routing::hosted_partition_by_name;
 use crate::transactions::{check_enabled, write_marker};
 
 /// The most markers of one request that wait for replication concurrently.
 const MAX_CONCURRENT_MARKERS: usize = 256;
 
-pub const ACCESS: Access<WriteTxnMarkersRequest> = Access::checked(
-    |context, _| {
-        if context.allows(Operation::Alter, Resource::CLUSTER) {
-            return Ok(());
-        }
-        context.authorize(Operation::ClusterAction, Resource::CLUSTER)
-    },
-    deny,
-)
+pub const ACCESS: Access<WriteTxnMarkersRequest> = Access::checked(|context, _| {
+    if context.allows(Operation::Alter, Resource::CLUSTER) {
+        return Ok(());
+    }
+    context.authorize(Operation::ClusterAction, Resource::CLUSTER)
+})
 .audited(changes::write_txn_markers);
 
 pub async fn handle(context: &RequestContext<'_>, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
@@ -57,14 +55,17 @@ pub async fn handle(context: &RequestContext<'_>, request: WriteTxnMarkersReques
     make!(WriteTxnMarkersResponse { markers: markers.collect() })
 }
 
-pub(super) fn deny(_: i16, request: WriteTxnMarkersRequest, error: ErrorCode) -> WriteTxnMarkersResponse {
-    let markers = request.markers.iter().map(|marker| {
-        let topics = marker.topics.iter().map(|topic| {
-            topic_result((&topic.name, topic.partition_indexes.iter().map(|index| (*index, error)).collect()))
+impl ErrorResponse for WriteTxnMarkersRequest {
+    fn error_response(self, failure: &Failure) -> WriteTxnMarkersResponse {
+        let markers = self.markers.iter().map(|marker| {
+            let topics = marker.topics.iter().map(|topic| {
+                let errors = topic.partition_indexes.iter().map(|index| (*index, failure.error));
+                topic_result((&topic.name, errors.collect()))
+            });
+            make!(WritableTxnMarkerResult { producer_id: marker.producer_id, topics: topics.collect() })
         });
-        make!(WritableTxnMarkerResult { producer_id: marker.producer_id, topics: topics.collect() })
-    });
-    make!(WriteTxnMarkersResponse { markers: markers.collect() })
+        make!(WriteTxnMarkersResponse { markers: markers.collect() })
+    }
 }
 
 fn topic_result((name, errors): (&str, BTreeMap<i32, ErrorCode>)) -> WritableTxnMarkerTopicResult {

@@ -17,8 +17,10 @@ use vltava_security::Principal;
 use vltava_types::ErrorCode;
 
 use crate::api::request::audit::{self, Change, PendingChange};
+use crate::api::request::error_responses::{ErrorResponse, Failure};
 use crate::api::request::grants::Grants;
 use crate::api::request::memory::Budget;
+use crate::api::request::refused::{denied, refuse};
 use crate::api::{Caller, Refusal, RequestContext};
 use crate::authorizer::authorized_operations;
 use crate::loggers::AUTHORIZER;
@@ -29,7 +31,7 @@ use crate::topic_creation::SCHEMAS_TOPIC;
 /// Decides whether a request may be served at all.
 type Check<R> = fn(&AccessContext<'_>, &R) -> Result<(), ErrorCode>;
 /// Builds the response to a denied request of some version.
-type Refuse<R> = fn(i16, R, ErrorCode) -> <R as RequestResponsePair>::Response;
+type Deny<R> = fn(i16, R, ErrorCode) -> <R as RequestResponsePair>::Response;
 /// Describes what a request has changed or failed to change. The context's image is from before the request.
 type Describe<R> = fn(&RequestContext<'_>, &R, &<R as RequestResponsePair>::Response) -> Vec<Change>;
 type Permissions = &'static [(Operation, ResourceType)];
@@ -37,31 +39,33 @@ type Permissions = &'static [(Operation, ResourceType)];
 /// The declaration of what an API authorizes.
 pub struct Access<R: RequestResponsePair> {
     gate: Gate<R>,
+    deny: Deny<R>,
     per_resource: Permissions,
     changes: Option<Describe<R>>,
 }
 
 /// What the whole request needs.
-enum Gate<R: RequestResponsePair> {
+enum Gate<R> {
     Open,
-    Cluster(Operation, Refuse<R>),
-    Custom(Check<R>, Refuse<R>),
+    Cluster(Operation),
+    Custom(Check<R>),
 }
 
-impl<R: RequestResponsePair + Clone> Access<R> {
+impl<R: ErrorResponse + Clone> Access<R> {
     /// The API needs no permission.
     pub const fn everyone() -> Self {
-        Self { gate: Gate::Open, per_resource: &[], changes: None }
+        let deny = |version, request: R, code| request.error_response(&Failure::new(version, refuse(code, "")));
+        Self { gate: Gate::Open, deny, per_resource: &[], changes: None }
     }
 
     /// The request needs one operation on the cluster.
-    pub const fn cluster(operation: Operation, refuse: Refuse<R>) -> Self {
-        Self { gate: Gate::Cluster(operation, refuse), ..Self::everyone() }
+    pub const fn cluster(operation: Operation) -> Self {
+        Self { gate: Gate::Cluster(operation), ..Self::everyone() }
     }
 
     /// The request needs what `check` asks the authorizer for.
-    pub const fn checked(check: Check<R>, refuse: Refuse<R>) -> Self {
-        Self { gate: Gate::Custom(check, refuse), ..Self::everyone() }
+    pub const fn checked(check: Check<R>) -> Self {
+        Self { gate: Gate::Custom(check), ..Self::everyone() }
     }
 
     /// The handler checks these permissions for each resource.
@@ -71,6 +75,16 @@ impl<R: RequestResponsePair + Clone> Access<R> {
 
     pub const fn and_per_resource(self, per_resource: Permissions) -> Self {
         Self { per_resource, ..self }
+    }
+
+    /// A denial has Kafka's message beside its error code.
+    pub const fn with_denial_message(self) -> Self {
+        self.denied_with(|version, request, code| request.error_response(&Failure::new(version, denied(code))))
+    }
+
+    /// A denial differs from the API's [`ErrorResponse`].
+    pub const fn denied_with(self, deny: Deny<R>) -> Self {
+        Self { deny, ..self }
     }
 
     /// The API is administrative: its changes become events, and go to the audit log.
@@ -102,14 +116,14 @@ impl<R: RequestResponsePair + Clone> Access<R> {
     /// Returns the request if its handler may run, and otherwise the response that denies it.
     pub(crate) fn admit(&self, context: &AccessContext<'_>, request: R) -> Result<R, R::Response> {
         let context = AccessContext { declared: None, ..*context };
-        let (outcome, refuse) = match self.gate {
+        let outcome = match self.gate {
             Gate::Open => return Ok(request),
-            Gate::Cluster(operation, refuse) => (context.authorize(operation, Resource::CLUSTER), refuse),
-            Gate::Custom(check, refuse) => (check(&context, &request), refuse),
+            Gate::Cluster(operation) => context.authorize(operation, Resource::CLUSTER),
+            Gate::Custom(check) => check(&context, &request),
         };
         match outcome {
             Ok(()) => Ok(request),
-            Err(error) => Err(refuse(context.version, request, error)),
+            Err(error) => Err((self.deny)(context.version, request, error)),
         }
     }
 

@@ -6,8 +6,6 @@
 //!
 //! Invariant: a handler charges that state before it changes anything.
 
-mod error_responses;
-
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::atomic::Ordering;
@@ -16,19 +14,23 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 use vltava_host::task;
+use vltava_metadata::controller::ControllerError;
 use vltava_protocol::frame::{Footprint, Header, MAX_ENTRIES, MeasuredBody};
 use vltava_protocol::versions::ApiKey;
 use vltava_types::ErrorCode;
 
+use crate::api::request::error_responses::Failure;
 use crate::api::request::memory::{Budget, Cause, ENTRY_BYTES, PRIVATE_BYTES};
-use crate::api::{Answer, Caller, Refusal, RequestContext, begin};
+use crate::api::{Answer, Caller, Refusal, RequestContext, begin, respond_with_failure};
 use crate::shards::for_large_request;
-use error_responses::ErrorResponse;
 
 const LOG_TARGET: &str = "vltava_broker::api::admission";
 
 /// The memory of one entry of a request that is decoded only to build its error response.
 const REFUSED_ENTRY_BYTES: usize = 512;
+
+/// Further entries get only the error code, so that an error response stays about as large as its request.
+const MAX_MESSAGES: usize = 1000;
 
 /// A string may go into keys, a controller request, a record, an error message, the audit log and the response.
 const VALUE_COPIES: usize = 8;
@@ -266,9 +268,10 @@ async fn refuse(
     }
     let code = cause.code(header.api, header.version);
     context.broker.counters.on_errors(caller.meter.tally(), header.api, code.code(), 1);
-    let response = ErrorResponse::new(header, code, message, caller.meter.throttle_time_ms());
-    if let Some(answer) = response.for_whole_request() {
-        return answer.map(Some);
+    let failure = Failure::new(header.version, ControllerError { code, message }).with_max_messages(MAX_MESSAGES);
+    let throttle_time_ms = caller.meter.throttle_time_ms();
+    if let Some(answer) = respond_with_failure(header, None, &failure, throttle_time_ms)? {
+        return Ok(Some(answer));
     }
     // Without entries there would be no place for the error, and the response would read as a success.
     let needed = entries.saturating_mul(REFUSED_ENTRY_BYTES).saturating_add(value_bytes);
@@ -278,7 +281,7 @@ async fn refuse(
     {
         return Ok(None);
     }
-    task::block_in_place(|| response.for_each_entry(body))
+    task::block_in_place(|| respond_with_failure(header, Some(body), &failure, throttle_time_ms))
 }
 
 #[cfg(test)]
