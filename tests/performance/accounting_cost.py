@@ -8,7 +8,6 @@ A sample counts if any function on its stack belongs to either. Needs `perf`, an
 import argparse
 import re
 import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Callable
@@ -17,11 +16,10 @@ from pathlib import Path
 
 from confluent_kafka import Consumer, Producer
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-
-import acl_cost
 from harness.processes import Broker, Cluster, benchmark_settings, running
 from harness.topics import create_topic
+
+from . import acl_cost
 
 ACCOUNTING = re.compile(r"vltava\w*::(\w+::)*(clients|events?)::")
 

@@ -9,20 +9,17 @@ brokers take turns, and each figure is the median of its rounds. VLTAVA_BINARY n
 import argparse
 import statistics
 import struct
-import sys
 import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from harness import wire
+from harness.processes import Broker, Cluster, benchmark_settings, cpu_seconds, wait_for
 
-from harness import wire  # noqa: E402
-from harness.processes import Broker, Cluster, benchmark_settings, wait_for
-from read_cost import FETCH, processor_seconds  # noqa: E402
-
-CREATE_ACLS, TOPIC_TYPE, LITERAL, PREFIXED, READ, WRITE, ALLOW = 30, 2, 3, 4, 3, 4, 3
+FETCH, CREATE_ACLS = 1, 30
+TOPIC_TYPE, LITERAL, PREFIXED, READ, WRITE, ALLOW = 2, 3, 4, 3, 4, 3
 TOPIC_AUTHORIZATION_FAILED = "29"
 WRITTEN, FETCHED = "team-1234-orders-written", "team-1234-orders-fetched"
 #: Requests that are sent at once. Two such windows are in flight.
@@ -87,13 +84,13 @@ def measure(broker: Broker, api: str, requests: int) -> tuple[float, float]:
     windows = max(1, requests // WINDOW)
     with broker.connect(60) as connection:
         response_bytes = 4 + len(connection.call(key, version, body).data)
-        processor, started = sum(processor_seconds(broker.pid)), time.monotonic()
+        processor, started = cpu_seconds(broker.pid), time.monotonic()
         connection.socket.sendall(window)
         for left in reversed(range(windows)):
             if left:
                 connection.socket.sendall(window)
             assert connection.read_exactly(response_bytes * WINDOW).count(success) == WINDOW
-        elapsed, used = time.monotonic() - started, sum(processor_seconds(broker.pid)) - processor
+        elapsed, used = time.monotonic() - started, cpu_seconds(broker.pid) - processor
     return windows * WINDOW / elapsed, used * 1e6 / (windows * WINDOW)
 
 

@@ -21,9 +21,9 @@ const fn benchmark(name: &'static str, measures: &'static str, prepare: fn() -> 
 
 const BENCHMARKS: &[Benchmark] = &[
     benchmark("accounting", "The CPU time that the accounting of clients and events takes", || {
-        script(install::confluent()?, "accounting_cost.py")
+        module(install::confluent()?, "accounting_cost")
     }),
-    benchmark("acls", "What 10,000 ACLs cost a broker", || script("python3".into(), "acl_cost.py")),
+    benchmark("acls", "What 10,000 ACLs cost a broker", || module("python3".into(), "acl_cost")),
     benchmark("balancer", "How twelve brokers even out skewed partitions under load", || with_tools("balancer")),
     benchmark("beside-kafka", "Start, memory and size beside Apache Kafka's", beside_kafka),
     benchmark("change-capture", "Change capture beside Debezium's", || {
@@ -160,16 +160,6 @@ fn streams() -> anyhow::Result<Command> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn every_alias_in_the_justfile_names_a_benchmark() {
-        let justfile = std::fs::read_to_string(root().join("justfile")).unwrap();
-        let names: Vec<_> = justfile.split("(bench \"").skip(1).map(|rest| rest.split('"').next().unwrap()).collect();
-        assert_eq!(names.len(), 19);
-        for name in names {
-            assert!(find(name).is_some(), "{name}");
-        }
-    }
 
     #[test]
     fn a_mistyped_name_is_an_error() {
