@@ -8,7 +8,6 @@ A sample counts if any function on its stack belongs to either. Needs `perf`, an
 import argparse
 import re
 import subprocess
-import tempfile
 import time
 from collections.abc import Callable
 from functools import partial
@@ -16,10 +15,11 @@ from pathlib import Path
 
 from confluent_kafka import Consumer, Producer
 
-from harness.processes import Broker, Cluster, benchmark_settings, running
+from harness.processes import Broker
 from harness.topics import create_topic
 
 from . import acl_cost
+from .rig.systems import PAGE_CACHE, running
 
 ACCOUNTING = re.compile(r"vltava\w*::(\w+::)*(clients|events?)::")
 
@@ -65,17 +65,16 @@ def main() -> None:
         "librdkafka, 1 KiB records, 100 partitions": partial(write_and_read, ["large"]),
         "librdkafka, 1 KiB records, 200 topics": partial(write_and_read, many_topics),
     }
-    with tempfile.TemporaryDirectory() as directory:
-        with running(Cluster(Path(directory), 1, vltava_durability="page-cache", **benchmark_settings(1))) as cluster:
-            broker = cluster.broker(1)
-            acl_cost.prepare(broker, 0)
-            for topic in ("large", *many_topics):
-                create_topic(cluster, topic, 100 if topic == "large" else 1)
-            print("| load | samples | in the accounting |\n|---|--:|--:|")
-            for name, load in loads.items():
-                stacks = profile(broker, load, seconds, Path(directory) / "perf.data")
-                share = sum(bool(ACCOUNTING.search(stack)) for stack in stacks) / len(stacks)
-                print(f"| {name} | {len(stacks):,} | {share:.2%} |", flush=True)
+    with running(PAGE_CACHE) as cluster:
+        broker = cluster.broker(1)
+        acl_cost.prepare(broker, 0)
+        for topic in ("large", *many_topics):
+            create_topic(cluster, topic, 100 if topic == "large" else 1)
+        print("| load | samples | in the accounting |\n|---|--:|--:|")
+        for name, load in loads.items():
+            stacks = profile(broker, load, seconds, cluster.directory / "perf.data")
+            share = sum(bool(ACCOUNTING.search(stack)) for stack in stacks) / len(stacks)
+            print(f"| {name} | {len(stacks):,} | {share:.2%} |", flush=True)
 
 
 if __name__ == "__main__":

@@ -9,14 +9,14 @@ brokers take turns, and each figure is the median of its rounds. VLTAVA_BINARY n
 import argparse
 import statistics
 import struct
-import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack
-from pathlib import Path
 
 from harness import wire
-from harness.processes import Broker, Cluster, benchmark_settings, cpu_seconds, wait_for
+from harness.processes import Broker, cpu_seconds, wait_for
+
+from .rig.systems import PAGE_CACHE, running
 
 FETCH, CREATE_ACLS = 1, 30
 TOPIC_TYPE, LITERAL, PREFIXED, READ, WRITE, ALLOW = 2, 3, 4, 3, 4, 3
@@ -101,13 +101,9 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=9)
     arguments = parser.parse_args()
     with ExitStack() as stack:
-        directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         brokers = []
         for count, settings in ((0, {}), (arguments.acls, AUTHORIZER)):
-            cluster = Cluster(directory / str(count), 1, False, None, None, None, **settings,
-                              vltava_durability="page-cache", **benchmark_settings(1))
-            stack.callback(cluster.destroy)
-            brokers.append(cluster.start().brokers[0])
+            brokers += stack.enter_context(running(PAGE_CACHE, 1, settings, log_format=None)).brokers
             prepare(brokers[-1], count)
         print(f"| request | figure | no authorizer | {arguments.acls:,} ACLs | change |\n|---|---|---|---|---|")
         for api in ("Produce", "Fetch"):

@@ -17,14 +17,15 @@ from pathlib import Path
 
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from harness import balancing
+from harness import balancing, processes
 from harness.history import read_all
 from harness.log_files import assert_replicas_identical, partition_directory
-from harness.processes import Cluster, benchmark_settings, binary
+from harness.processes import Cluster, binary
 
-from .cluster import client, programs
-from .cluster.loads import Load
-from .cluster.results import Figures
+from .rig import client, programs
+from .rig.load import Load
+from .rig.results import Figures
+from .rig.systems import VLTAVA, new_cluster
 
 TOPIC = "skewed"
 #: A record in this topic ends the load that runs beside the moves.
@@ -111,7 +112,7 @@ def run(cluster: Cluster, options: argparse.Namespace) -> bool:
     """Returns whether the goals are met."""
     partitions = PARTITIONS_PER_BROKER * options.brokers
     load = Load(TOPIC, "steady", rate=options.rate, partitions=partitions, record_bytes=256)
-    filled = create_skew(cluster.start(), partitions, options.megabytes * 1_000_000)
+    filled = create_skew(cluster, partitions, options.megabytes * 1_000_000)
     with under_load(cluster, load, options.seconds) as at_rest:
         pass
     before = replica_sizes(cluster)
@@ -149,16 +150,13 @@ def main() -> None:
     if min(options.megabytes, options.rate, options.seconds) < 1 or not all("=" in each for each in options.set):
         parser.error("numbers must be positive, and settings NAME=VALUE")
     programs.build_load_program()
+    racks = [f"rack-{index % RACKS}" for index in range(options.brokers)]
     with tempfile.TemporaryDirectory() as directory:
-        racks = [f"rack-{index % RACKS}" for index in range(options.brokers)]
-        cluster = Cluster(Path(directory), options.brokers, separate_controller=True, racks=racks,
-                          **benchmark_settings(options.brokers))
+        cluster = new_cluster(VLTAVA, Path(directory), options.brokers, {}, separate_controller=True, racks=racks)
         for node in cluster.nodes:
             node.settings |= SETTINGS | dict(each.split("=", 1) for each in options.set)
-        try:
+        with processes.running(cluster):
             is_met = run(cluster, options)
-        finally:
-            cluster.destroy()
     sys.exit(0 if is_met else "a goal is not met")
 
 

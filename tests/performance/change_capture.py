@@ -11,11 +11,8 @@ Then a new Vltava worker passes one large transaction.
 """
 
 import argparse
-import re
 import shutil
-import tempfile
 import time
-from pathlib import Path
 
 from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -23,8 +20,10 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from connect.database import PASSWORD, Database
 from harness.connect import TIMEOUT, Worker
 from harness.debezium import CONNECTOR, DebeziumWorker
-from harness.processes import Cluster, benchmark_settings, wait_for
-from performance.connect import CONNECT_JVM
+from harness.processes import Cluster, wait_for
+
+from .rig.probes import peak_mb
+from .rig.systems import CONNECT_JVM, running
 
 WORKERS = ["debezium", "debezium-tuned", "vltava"]
 TUNING = {
@@ -62,9 +61,8 @@ def slot_name(kind: str, schemas: str) -> str:
     return f"{kind}_{schemas}".replace("-", "_")
 
 
-def measure(
-    kind: str, schemas: str, table: str, counts: tuple[int, int], database: Database, cluster: Cluster, directory: Path
-) -> tuple[float, float]:
+def measure(kind: str, schemas: str, table: str, counts: tuple[int, int], database: Database,
+            cluster: Cluster) -> tuple[float, float]:
     """Changes per second between the two counts, and peak resident memory in MB."""
     name = slot_name(kind, schemas) if table == "orders" else table
     settings = {"key.converter.schemas.enable": schemas, "value.converter.schemas.enable": schemas}
@@ -87,9 +85,9 @@ def measure(
         **(TUNING if kind == "debezium-tuned" else {}),
     }
     if kind == "vltava":
-        worker = Worker(directory / name, cluster.bootstrap, settings)
+        worker = Worker(cluster.directory / name, cluster.bootstrap, settings)
     else:
-        worker = DebeziumWorker(directory / name, cluster.bootstrap, settings, CONNECT_JVM)
+        worker = DebeziumWorker(cluster.directory / name, cluster.bootstrap, settings, CONNECT_JVM)
     topic = f"{name}.public.{table}"
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap, "log_level": 0})
     admin.create_topics([NewTopic(topic, 1)])[topic].result()
@@ -109,16 +107,16 @@ def measure(
         assert first < last, "the changes arrived before the measurement began; use more"
         assert last == counts[1], f"{last} records for {counts[1]} changes"
         assert worker.process is not None
-        peak_kib = re.findall(r"VmHWM:\s*(\d+)", Path(f"/proc/{worker.process.pid}/status").read_text())[0]
+        memory = peak_mb(worker.process.pid)
     finally:
         worker.kill()
         consumer.close()
     shutil.rmtree(worker.directory)
     admin.delete_topics([topic])[topic].result()
-    return (last - first) / (ended - started), int(peak_kib) * 1024 / 1e6
+    return (last - first) / (ended - started), memory
 
 
-def run(arguments: argparse.Namespace, database: Database, cluster: Cluster, directory: Path) -> None:
+def run(arguments: argparse.Namespace, database: Database, cluster: Cluster) -> None:
     database.sql(TABLES)
     for schemas in arguments.schemas:
         for kind in arguments.workers:
@@ -130,7 +128,7 @@ def run(arguments: argparse.Namespace, database: Database, cluster: Cluster, dir
     for schemas in arguments.schemas:
         results = {}
         for kind in arguments.workers:
-            results[kind] = rate, memory = measure(kind, schemas, "orders", counts, database, cluster, directory)
+            results[kind] = rate, memory = measure(kind, schemas, "orders", counts, database, cluster)
             print(f"| {kind} | {schemas} | {rate:,.0f} | {memory:,.0f} |", flush=True)
         if ours := results.pop("vltava", None):
             for kind, (rate, memory) in results.items():
@@ -141,7 +139,7 @@ def run(arguments: argparse.Namespace, database: Database, cluster: Cluster, dir
         create_slot(database, "large")
         database.sql(f"INSERT INTO large SELECT n, rpad('', {LARGE_ROW_BYTES}, md5(n::text)) \
             FROM generate_series(1, {rows}) n")
-        _, memory = measure("vltava", "false", "large", (1, rows), database, cluster, directory)
+        _, memory = measure("vltava", "false", "large", (1, rows), database, cluster)
         print(f"one transaction of {arguments.transaction_mb} MB: peak resident memory {memory:,.0f} MB")
 
 
@@ -153,14 +151,13 @@ def main() -> None:
     parser.add_argument("--schemas", nargs="+", choices=["true", "false"], default=["true", "false"])
     parser.add_argument("--workers", nargs="+", choices=WORKERS, default=WORKERS[1:])
     arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory(prefix="vltava-change-capture-") as temporary:
-        database, cluster = Database(), Cluster(Path(temporary) / "cluster", 1, **benchmark_settings(1))
-        try:
-            database.start()
-            run(arguments, database, cluster.start(), Path(temporary))
-        finally:
-            cluster.destroy()
-            database.destroy()
+    database = Database()
+    try:
+        database.start()
+        with running() as cluster:
+            run(arguments, database, cluster)
+    finally:
+        database.destroy()
 
 
 if __name__ == "__main__":

@@ -9,24 +9,22 @@ Memory is the worker's peak resident set. `java-tuned` has the batch sizes that 
 
 import argparse
 import filecmp
-import re
 import shutil
-import tempfile
 import time
 from pathlib import Path
 
 from harness.connect import TIMEOUT, JavaWorker, Worker
-from harness.kafka import PRODUCTION_JVM
-from harness.processes import Cluster, benchmark_settings, wait_for
+from harness.processes import Cluster, wait_for
+
+from .rig.probes import peak_mb
+from .rig.systems import CONNECT_JVM, running
 
 WORKERS = ["java", "java-tuned", "vltava"]
 LINE_BYTES = 100
 
-#: The heap of connect-standalone.sh.
-CONNECT_JVM = ["-Xms256M", "-Xmx2G", *(option for option in PRODUCTION_JVM if not option.startswith("-Xm"))]
 
-
-def make_worker(kind: str, directory: Path, cluster: Cluster) -> Worker:
+def make_worker(kind: str, cluster: Cluster) -> Worker:
+    directory = cluster.directory / kind
     settings = {"offset.flush.interval.ms": 10_000}
     if kind == "vltava":
         return Worker(directory, cluster.bootstrap, settings)
@@ -64,8 +62,7 @@ def measure(worker: Worker, topic: str, lines: Path, warm_up: int) -> tuple[floa
     assert first_size < last_size, "the lines arrived before the measurement began; use more"
     assert filecmp.cmp(source, sink, shallow=False), "the output differs from the input"
     assert worker.process is not None
-    peak_kib = re.findall(r"VmHWM:\s*(\d+)", Path(f"/proc/{worker.process.pid}/status").read_text())[0]
-    return (last_size - first_size) / LINE_BYTES / (ended - started), int(peak_kib) * 1024 / 1e6
+    return (last_size - first_size) / LINE_BYTES / (ended - started), peak_mb(worker.process.pid)
 
 
 def main() -> None:
@@ -76,23 +73,18 @@ def main() -> None:
     parser.add_argument("--workers", nargs="+", choices=WORKERS, default=WORKERS)
     arguments = parser.parse_args()
     results = {}
-    with tempfile.TemporaryDirectory(prefix="vltava-connect-") as temporary:
-        directory = Path(temporary)
-        write_lines(directory / "lines", arguments.lines)
-        cluster = Cluster(directory / "cluster", arguments.brokers, **benchmark_settings(arguments.brokers))
-        try:
-            cluster.start()
-            print("| worker | records/s | peak resident memory, MB |\n|---|---|---|")
-            for kind in arguments.workers:
-                worker = make_worker(kind, directory / kind, cluster)
-                try:
-                    results[kind] = rate, memory = measure(worker, kind, directory / "lines", arguments.warm_up)
-                finally:
-                    worker.kill()
-                shutil.rmtree(worker.directory)
-                print(f"| {kind} | {rate:,.0f} | {memory:,.0f} |", flush=True)
-        finally:
-            cluster.destroy()
+    with running(size=arguments.brokers) as cluster:
+        lines = cluster.directory / "lines"
+        write_lines(lines, arguments.lines)
+        print("| worker | records/s | peak resident memory, MB |\n|---|---|---|")
+        for kind in arguments.workers:
+            worker = make_worker(kind, cluster)
+            try:
+                results[kind] = rate, memory = measure(worker, kind, lines, arguments.warm_up)
+            finally:
+                worker.kill()
+            shutil.rmtree(worker.directory)
+            print(f"| {kind} | {rate:,.0f} | {memory:,.0f} |", flush=True)
     if ours := results.pop("vltava", None):
         for kind, (rate, memory) in results.items():
             print(f"beside {kind}: {ours[0] / rate:.1f} times the rate in {ours[1] / memory:.0%} of the memory")

@@ -10,16 +10,16 @@ import argparse
 import statistics
 import struct
 import sys
-import tempfile
 import time
-from pathlib import Path
 
 from playwright.sync_api import sync_playwright
 
 from console.pages import launch, request, visit
 from harness import wire
-from harness.processes import Broker, Cluster, benchmark_settings, wait_for
-from performance.many_partitions import create_topic
+from harness.processes import Broker, wait_for
+
+from .many_partitions import create_topic
+from .rig.systems import PAGE_CACHE, running
 
 PAGE_LIMIT_MS = 300
 UNUSED_LIMIT_MB = 5
@@ -54,29 +54,20 @@ def main() -> int:
     parser.add_argument("--groups", type=int, default=1_000)
     parser.add_argument("--repeats", type=int, default=7)
     arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory() as directory:
-        off, on = (statistics.median(idle_megabytes(Path(directory, f"{enable}-{run}"), enable) for run in range(3))
-                   for enable in ("false", "auto"))
-        print(f"idle broker: {off:.1f} MB without the console, {on:.1f} MB with it unused ({on - off:+.1f} MB)")
-        cluster = Cluster(Path(directory, "large"), 1, vltava_durability="page-cache", **benchmark_settings(1))
-        try:
-            broker = cluster.start().brokers[0]
-            fill(broker, max(2, arguments.partitions // PARTITIONS_PER_TOPIC), arguments.groups)
-            print(f"one broker, {arguments.partitions} partitions, {arguments.groups} groups, all of them lagging")
-            slowest = measure_pages(broker, arguments.repeats)
-        finally:
-            cluster.destroy()
+    off, on = (statistics.median(idle_megabytes(enable) for _ in range(3)) for enable in ("false", "auto"))
+    print(f"idle broker: {off:.1f} MB without the console, {on:.1f} MB with it unused ({on - off:+.1f} MB)")
+    with running(PAGE_CACHE) as cluster:
+        broker = cluster.broker(1)
+        fill(broker, max(2, arguments.partitions // PARTITIONS_PER_TOPIC), arguments.groups)
+        print(f"one broker, {arguments.partitions} partitions, {arguments.groups} groups, all of them lagging")
+        slowest = measure_pages(broker, arguments.repeats)
     return int(slowest > PAGE_LIMIT_MS or on - off >= UNUSED_LIMIT_MB)
 
 
-def idle_megabytes(directory: Path, enable: str) -> float:
-    cluster = Cluster(directory, 1, vltava_console_enable=enable, **benchmark_settings(1))
-    try:
-        cluster.start()
+def idle_megabytes(enable: str) -> float:
+    with running(settings={"vltava.console.enable": enable}) as cluster:
         time.sleep(1)
         return cluster.brokers[0].resident_bytes() / 1e6
-    finally:
-        cluster.destroy()
 
 
 def fill(broker: Broker, topics: int, groups: int) -> None:

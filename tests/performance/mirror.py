@@ -12,12 +12,9 @@ import argparse
 import json
 import os
 import random
-import re
 import statistics
-import tempfile
 import time
 from contextlib import ExitStack
-from pathlib import Path
 from typing import NamedTuple
 
 from confluent_kafka import Producer, TopicPartition
@@ -25,11 +22,11 @@ from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
 
 from harness.commands import vltava
 from harness.connect import TIMEOUT, JavaWorker
-from harness.kafka import PRODUCTION_JVM, KafkaCluster
-from harness.processes import Cluster, benchmark_settings, cpu_seconds, running, wait_for
-from performance.cluster.probes import compiler_cpu_seconds, prioritized_compilers
-from performance.cluster.results import WARM_COMPILER_PERCENT
-from performance.connect import CONNECT_JVM
+from harness.processes import Cluster, cpu_seconds, wait_for
+
+from .rig.probes import compiler_seconds, peak_mb, prioritized_compilers
+from .rig.results import WARM_COMPILER_PERCENT
+from .rig.systems import CONNECT_JVM, KAFKA, running
 
 BYTES_CONVERTER = "org.apache.kafka.connect.converters.ByteArrayConverter"
 MAX_WARM_UP_ROUNDS = 12
@@ -89,7 +86,7 @@ def watch(target: Cluster, backlog: Backlog, pids: list[int]) -> Round:
             return found if found >= records else 0
 
         found = wait_for(f"{records} copied records", copied, TIMEOUT, 0.02)
-        return found, time.monotonic(), cpu_seconds(*pids), sum(compiler_cpu_seconds(pids).values())
+        return found, time.monotonic(), cpu_seconds(*pids), compiler_seconds(pids)
 
     first, last = reach(backlog.records // 10), reach(backlog.records)
     records, seconds, cpu, compiler = (after - before for before, after in zip(first, last, strict=True))
@@ -134,11 +131,6 @@ def mirror_maker(worker: JavaWorker, source: Cluster, target: Cluster, backlog: 
     return measured
 
 
-def peak_megabytes(*pids: int) -> float:
-    peaks = (re.findall(r"VmHWM:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())[0] for pid in pids)
-    return max(map(int, peaks)) * 1024 / 1e6
-
-
 def compare_rates(source: Cluster, target: Cluster, backlog: Backlog, rounds: int) -> None:
     megabytes = sum(file.stat().st_size for file in source.brokers[0].data.glob(f"{backlog.topic}-*/*.log")) / 1e6
     worker = JavaWorker(target.directory / "worker", target.bootstrap, "Standalone", {}, CONNECT_JVM)
@@ -158,7 +150,7 @@ def compare_rates(source: Cluster, target: Cluster, backlog: Backlog, rounds: in
                 print("MirrorMaker's compiler is still busy, so its rate may be understated")
         pairs = [(mirror_maker(worker, source, target, backlog), mirror(source, target, backlog))
                  for _ in range(rounds)]
-        print(f"the worker's peak memory: {peak_megabytes(worker.process.pid):,.0f} MB")
+        print(f"the worker's peak memory: {peak_mb(worker.process.pid):,.0f} MB")
     print(f"| {megabytes:.0f} MB of {backlog.compression} | MB/s | CPU, s/GB | JIT, % of CPU |\n|---|---|---|---|")
     medians = []
     for name, measured in zip(["MirrorMaker 2", "mirror"], zip(*pairs, strict=True), strict=True):
@@ -169,17 +161,17 @@ def compare_rates(source: Cluster, target: Cluster, backlog: Backlog, rounds: in
     print(f"{medians[0].seconds / medians[1].seconds:.1f} times MirrorMaker's rate; the goal is 3")
 
 
-def compare_memory(source: Cluster, directory: Path, brokers: int, backlog: Backlog) -> None:
+def compare_memory(source: Cluster, brokers: int, backlog: Backlog) -> None:
     def peak(cluster: Cluster) -> float:
-        return peak_megabytes(*(broker.pid for broker in cluster.brokers))
+        return max(peak_mb(broker.pid) for broker in cluster.brokers)
 
-    with running(Cluster(directory / f"ordinary-{brokers}", brokers, **benchmark_settings(brokers))) as cluster:
+    with running(size=brokers) as cluster:
         create(cluster, backlog)
         run_command(cluster, "offsets", backlog.topic)
         idle = peak(cluster)
         fill(cluster, backlog)
         written = peak(cluster)
-    with running(Cluster(directory / f"mirrored-{brokers}", brokers, **benchmark_settings(brokers))) as cluster:
+    with running(size=brokers) as cluster:
         run_command(cluster, "mirror", "create", "m", "--source", source.bootstrap, "--topics", backlog.topic)
         run_command(cluster, "mirror", "status", "m", "--wait")
         mirrored = peak(cluster)
@@ -194,17 +186,12 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3, help="0 skips the rates")
     parser.add_argument("--partitions", type=int, default=1000, help="for the memory; 0 skips it")
     arguments = parser.parse_args()
-    with ExitStack() as cleanup:
-        directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="vltava-mirror-")))
-        kafka = KafkaCluster(directory / "kafka", 1, PRODUCTION_JVM, socket_send_buffer_bytes="-1",
-                             **benchmark_settings(1))
-        source = cleanup.enter_context(running(kafka))
+    with running(KAFKA, settings={"socket.send.buffer.bytes": "-1"}) as source:
         if arguments.rounds:
             backlog = Backlog("backlog", 6, arguments.records, arguments.compression)
             create(source, backlog)
             fill(source, backlog)
-            with running(Cluster(directory / "target", 1, auto_create_topics_enable="false",
-                                 **benchmark_settings(1))) as target:
+            with running(settings={"auto.create.topics.enable": "false"}) as target:
                 compare_rates(source, target, backlog, arguments.rounds)
         if arguments.partitions:
             backlog = Backlog("wide", arguments.partitions, arguments.records, arguments.compression)
@@ -213,7 +200,7 @@ def main() -> None:
             print(f"| brokers, {backlog.partitions} partitions | idle, MB | produced | mirrored | verified |")
             print("|---|---|---|---|---|")
             for brokers in (1, 3):
-                compare_memory(source, directory, brokers, backlog)
+                compare_memory(source, brokers, backlog)
             print("the goal is less than 64 MB more than idle")
 
 

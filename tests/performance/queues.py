@@ -16,21 +16,22 @@ page cache, its default. Both get heartbeats every 500 ms and assign at once, so
 import argparse
 import os
 import subprocess
-import tempfile
 import time
 import uuid
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import AbstractContextManager, closing
 from pathlib import Path
 from typing import NamedTuple
 
 from harness import wire
-from harness.kafka import PRODUCTION_JVM, KafkaCluster, java_command
-from harness.processes import Cluster, benchmark_settings, cpu_seconds, wait_for
+from harness.kafka import KafkaCluster, java_command
+from harness.processes import Cluster, cpu_seconds, wait_for
 
 from .growth import requests
 from .growth.kinds import prepare_queue
-from .transactions import SYSTEMS, memory_bytes, positive
+from .rig.markdown import print_header, print_row
+from .rig.options import positive
+from .rig.probes import memory_bytes
+from .rig.systems import KAFKA, SYSTEMS, running
 
 PARTS = ["throughput", "failover", "idle"]
 TOPIC = "jobs"
@@ -80,20 +81,9 @@ class Load:
         self.process.wait()
 
 
-@contextmanager
-def running(system: str, brokers: int, options: argparse.Namespace) -> Iterator[Cluster]:
+def started(system: str, brokers: int, options: argparse.Namespace) -> AbstractContextManager[Cluster]:
     settings = SETTINGS | {"num.partitions": str(options.partitions)}
-    with tempfile.TemporaryDirectory(dir=options.directory) as directory:
-        if system == "kafka":
-            cluster: Cluster = KafkaCluster(Path(directory), brokers, PRODUCTION_JVM, **settings,
-                                            **benchmark_settings(brokers))
-        else:
-            cluster = Cluster(Path(directory), brokers, False, None, None, None, vltava_durability=system, **settings,
-                              **benchmark_settings(brokers))
-        try:
-            yield cluster.start()
-        finally:
-            cluster.destroy()
+    return running(system, brokers, settings, options.directory, log_format=None)
 
 
 def throughput(cluster: Cluster, load: Load, seconds: float, backlog: int) -> Throughput:
@@ -128,14 +118,14 @@ def pause_after_kill(cluster: Cluster, load: Load) -> float:
 
 
 def under_load(system: str, brokers: int, options: argparse.Namespace) -> tuple[Throughput | None, list[float]]:
-    with running(system, brokers, options) as cluster:
+    with started(system, brokers, options) as cluster:
         cluster.ask(lambda connection: wire.metadata(connection, [TOPIC], create=True))
         cluster.wait_in_sync(TOPIC)
         with closing(Load(cluster, options)) as load:
             load.ask()
             # The backlog's write-back would otherwise delay the measured flushes.
             os.sync()
-            throughput(cluster, load, options.kafka_warm_up if system == "kafka" else options.warm_up, options.records)
+            throughput(cluster, load, options.kafka_warm_up if system == KAFKA else options.warm_up, options.records)
             result = None
             if "throughput" in options.parts:
                 result = throughput(cluster, load, options.seconds, options.records)
@@ -144,7 +134,7 @@ def under_load(system: str, brokers: int, options: argparse.Namespace) -> tuple[
 
 
 def idle_cells(system: str, options: argparse.Namespace) -> list[str]:
-    with running(system, 1, options) as cluster, cluster.brokers[0].connect(120) as connection:
+    with started(system, 1, options) as cluster, cluster.brokers[0].connect(120) as connection:
         (broker,) = cluster.brokers
 
         def add_groups(count: int) -> tuple[float, int]:
@@ -171,15 +161,6 @@ def throughput_cells(own: Throughput | None, kafka: Throughput | None) -> list[s
     rate, cpu, client_cpu = own
     return [f"{rate:,.0f}", f"{rate / kafka.records_per_second:.2f}" if kafka else "-", f"{cpu * 1e6:.3f}",
             f"{cpu / kafka.broker_cpu_per_record:.2f}" if kafka else "-", f"{client_cpu * 1e6:.3f}"]
-
-
-def print_header(*titles: str) -> None:
-    print(f"\n| system | {' | '.join(titles)} |\n|---|{'---|' * len(titles)}", flush=True)
-
-
-def print_row(system: str, *cells: str) -> None:
-    name = "Apache Kafka" if system == "kafka" else f"Vltava, `{system}`"
-    print(f"| {name} | {' | '.join(cells)} |", flush=True)
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -219,7 +200,7 @@ def main() -> None:
         results: dict[str, Throughput | None] = {}
         for system in systems:
             results[system], pauses = under_load(system, brokers, options)
-            print_row(system, str(brokers), *throughput_cells(results[system], results.get("kafka")),
+            print_row(system, str(brokers), *throughput_cells(results[system], results.get(KAFKA)),
                       ", ".join(f"{pause:.2f}" for pause in pauses) or "-")
     if "idle" in parts:
         print_header("idle share partitions", "bytes each", "CPU each, µs/s", "broker's CPU without and with them")

@@ -7,16 +7,15 @@ protocol's overhead, which is about 1 % for these records.
 """
 
 import argparse
-import tempfile
 import time
 from collections.abc import Callable
-from pathlib import Path
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from harness import wire
-from harness.processes import Cluster, benchmark_settings
 from harness.quotas import set_quota
+
+from .rig.systems import running
 
 TOPIC = "load"
 VALUE = b"x" * 1024
@@ -73,19 +72,14 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=15, help="length of each measurement")
     parser.add_argument("--quota", type=int, default=2_000_000, help="bytes per second, shared by two clients")
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as directory:
-        cluster = Cluster(Path(directory), 1, **benchmark_settings(1))
-        try:
-            cluster.start()
+    with running() as cluster:
+        with cluster.brokers[0].connect() as connection:
+            wire.metadata(connection, [TOPIC], create=True)
+        for key, measure in [("producer_byte_rate", produce_rate), ("consumer_byte_rate", consume_rate)]:
             with cluster.brokers[0].connect() as connection:
-                wire.metadata(connection, [TOPIC], create=True)
-            for key, measure in [("producer_byte_rate", produce_rate), ("consumer_byte_rate", consume_rate)]:
-                with cluster.brokers[0].connect() as connection:
-                    set_quota(connection, {"user": None}, key, options.quota)
-                rate = measure(cluster.bootstrap, options.seconds)
-                print(f"{key} {options.quota}: {rate:.0f} bytes/s, {rate / options.quota:.3f} of the quota", flush=True)
-        finally:
-            cluster.destroy()
+                set_quota(connection, {"user": None}, key, options.quota)
+            rate = measure(cluster.bootstrap, options.seconds)
+            print(f"{key} {options.quota}: {rate:.0f} bytes/s, {rate / options.quota:.3f} of the quota", flush=True)
 
 
 if __name__ == "__main__":

@@ -14,11 +14,9 @@ import random
 import socket
 import statistics
 import struct
-import tempfile
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
-from pathlib import Path
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from typing import Any, BinaryIO
 
 from confluent_kafka import Producer
@@ -26,8 +24,10 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness import wire
 from harness.log_files import batches, partition_directory
-from harness.processes import Broker, Cluster, Home, benchmark_settings, cpu_seconds, free_ports, wait_for
+from harness.processes import Broker, Cluster, Home, cpu_seconds, free_ports, wait_for
 from schemas.rest import Registry, framed, record
+
+from .rig.systems import FLUSH, running
 
 CORES = sorted(os.sched_getaffinity(0))
 CONNECTIONS = 32
@@ -48,21 +48,14 @@ def schema(number: int) -> dict[str, Any]:
     return record(f"com.example.Event{number}", *(f"measurement_{index}" for index in range(20)))
 
 
-@contextmanager
-def running(has_registry: bool, durability: str = "flush") -> Iterator[Cluster]:
-    with tempfile.TemporaryDirectory() as directory:
-        cluster = Cluster(Path(directory), 1, homes=[Home("127.0.0.1", ("taskset", "-c", str(CORES[0])))],
-                          vltava_schema_registry_listener=f"127.0.0.1:{free_ports(1)[0]}" if has_registry else "",
-                          log_segment_delete_delay_ms="0", broker_session_timeout_ms="30000",
-                          vltava_durability=durability, **benchmark_settings(1))
-        try:
-            yield cluster.start()
-        finally:
-            cluster.destroy()
+def one_broker(has_registry: bool, durability: str = FLUSH) -> AbstractContextManager[Cluster]:
+    settings = {"vltava.schema.registry.listener": f"127.0.0.1:{free_ports(1)[0]}" if has_registry else "",
+                "log.segment.delete.delay.ms": "0", "broker.session.timeout.ms": "30000"}
+    return running(durability, 1, settings, homes=[Home("127.0.0.1", ("taskset", "-c", str(CORES[0])))])
 
 
 def idle_bytes(has_registry: bool) -> int:
-    with running(has_registry) as cluster:
+    with one_broker(has_registry) as cluster:
         time.sleep(0.5)
         return cluster.brokers[0].resident_bytes()
 
@@ -198,7 +191,7 @@ def main() -> None:
     print("| measure | result | goal |\n|---|---|---|")
     off, on = (statistics.median(idle_bytes(has_registry) for _ in range(3)) for has_registry in (False, True))
     report("memory of an unused registry", f"{(on - off) / 1e6:.1f} MB", "2 MB")
-    with running(True, arguments.durability) as cluster:
+    with one_broker(True, arguments.durability) as cluster:
         measure_registry(cluster.brokers[0], arguments.schemas, 10 * arguments.seconds, off)
         measure_validation(cluster, arguments.seconds, arguments.rounds)
 

@@ -14,10 +14,11 @@ from pathlib import Path
 
 from harness.loop_disk import file_system, frozen
 
-from .cluster import client, programs
-from .cluster.brokers import Brokers
-from .cluster.loads import FLUSH, Load
-from .cluster.results import Figures
+from .rig import client, programs
+from .rig.brokers import Brokers
+from .rig.load import Load
+from .rig.results import Figures
+from .rig.systems import FLUSH
 
 HEALTHY = Load("healthy", "in the healthy directory", rate=200)
 STALLED = Load("stalled", "in the stalled directory", rate=200)

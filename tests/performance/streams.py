@@ -9,7 +9,6 @@ import argparse
 import os
 import random
 import subprocess
-import tempfile
 import time
 from collections import Counter
 from pathlib import Path
@@ -18,8 +17,10 @@ from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
 from harness.examples import example_command
 from harness.kafka import class_path
-from harness.processes import Cluster, benchmark_settings, wait_for
+from harness.processes import Cluster, wait_for
 from harness.topics import create_topic
+
+from .rig.systems import running
 
 PARTITIONS = 4
 WINDOWS = 2
@@ -123,12 +124,8 @@ def main() -> None:
     parser.add_argument("--java-heap", default="256m", help="the default of Kafka's kafka-run-class.sh")
     parser.add_argument("--guarantee", choices=["at_least_once", "exactly_once_v2"], default="at_least_once")
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory(prefix="bench-streams-") as directory:
-        cluster = Cluster(Path(directory, "cluster"), 1, **benchmark_settings(1))
-        try:
-            compare(cluster.start(), Path(directory), options)
-        finally:
-            cluster.destroy()
+    with running() as cluster:
+        compare(cluster, cluster.directory, options)
 
 
 if __name__ == "__main__":

@@ -13,20 +13,21 @@
 
 import argparse
 import os
-import re
 import statistics
 import struct
 import tempfile
 import time
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing
 from http.client import HTTPConnection
 from pathlib import Path
 
 from harness import wire
 from harness.object_store import BUCKET, FileStore, S3Server, S3Store
-from harness.processes import Broker, Cluster, benchmark_settings, wait_for
+from harness.processes import Broker, Cluster, wait_for
 from tiered.tiering import LATEST, MIB, Topic, metric
+
+from .rig.probes import anonymous_bytes
+from .rig.systems import VLTAVA, running
 
 RECORDS_PER_BATCH = 64
 BATCH = wire.record_batch([os.urandom(1000) for _ in range(RECORDS_PER_BATCH)])
@@ -36,17 +37,6 @@ SETTINGS = {
     "log.retention.check.interval.ms": "500",
     "log.segment.delete.delay.ms": "0",
 }
-
-
-@contextmanager
-def running(parent: str | None, settings: dict[str, str], brokers: int = 1) -> Iterator[Cluster]:
-    with tempfile.TemporaryDirectory(dir=parent) as directory:
-        cluster = Cluster(Path(directory), brokers, False, None, None, "human",
-                          **benchmark_settings(brokers) | SETTINGS | settings)
-        try:
-            yield cluster.start()
-        finally:
-            cluster.destroy()
 
 
 def restart(cluster: Cluster) -> None:
@@ -103,7 +93,8 @@ def print_requests(what: str, broker: Broker, size: float) -> None:
 
 
 def catch_up(options: argparse.Namespace, store: S3Store) -> None:
-    with running(options.directory, store.settings | {"remote.log.manager.task.interval.ms": "3000"}) as cluster:
+    settings = SETTINGS | store.settings | {"remote.log.manager.task.interval.ms": "3000"}
+    with running(VLTAVA, 1, settings, options.directory) as cluster:
         topic, broker = Topic(cluster, segment_bytes=1 << 30), cluster.broker(1)
         fill(topic, options.history_mib)
         topic.alter(local_retention_ms=1)
@@ -133,7 +124,7 @@ def produce_p99_ms(topic: Topic, options: argparse.Namespace) -> float:
 
 
 def latency(options: argparse.Namespace, store: S3Store) -> None:
-    with running(options.directory, store.settings) as cluster:
+    with running(VLTAVA, 1, SETTINGS | store.settings, options.directory) as cluster:
         p99: dict[bool, list[float]] = {False: [], True: []}
         for index, is_tiered in enumerate([False, True] * options.rounds):
             topic = Topic(cluster, f"round-{index}", remote_storage_enable=is_tiered, local_retention_bytes=-2,
@@ -148,7 +139,7 @@ def latency(options: argparse.Namespace, store: S3Store) -> None:
 
 
 def replacement(options: argparse.Namespace, store: S3Store) -> None:
-    with running(options.directory, store.settings, 3) as cluster:
+    with running(VLTAVA, 3, SETTINGS | store.settings, options.directory) as cluster:
         tenth = options.history_mib // 10
         segment = max(1, tenth // 8) * MIB
         topic, results = Topic(cluster, segment_bytes=segment, local_retention_bytes=4 * segment), []
@@ -180,7 +171,7 @@ def memory(options: argparse.Namespace, _: S3Store) -> None:
                 "vltava.metadata.snapshot.interval.entries": "1000"}
     # In memory, because the syncs of so many files would take minutes.
     with (tempfile.TemporaryDirectory(dir="/dev/shm") as directory,
-          running(directory, FileStore(Path(directory, "store")).settings | settings) as cluster):
+          running(VLTAVA, 1, SETTINGS | FileStore(Path(directory, "store")).settings | settings, directory) as cluster):
         topic = Topic(cluster, partitions=100)
         few, before = memory_with(topic, options.segments // 10)
         many, after = memory_with(topic, options.segments)
@@ -203,7 +194,7 @@ def memory_with(topic: Topic, segments: int) -> tuple[float, float]:
     for _ in range(3):
         restart(topic.cluster)
         time.sleep(1)
-        sizes.append(int(re.findall(r"RssAnon:\s+(\d+)", Path(f"/proc/{broker.pid}/status").read_text())[0]) << 10)
+        sizes.append(anonymous_bytes(broker.pid))
     return count, statistics.median(sizes)
 
 

@@ -16,7 +16,6 @@ import os
 import statistics
 import struct
 import subprocess
-import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -25,10 +24,14 @@ from itertools import pairwise
 from pathlib import Path
 
 from harness import wire
-from harness.kafka import PRODUCTION_JVM, KafkaCluster, KafkaNode, java_command
-from harness.processes import Broker, Cluster, benchmark_settings, wait_for
+from harness.kafka import java_command
+from harness.processes import Cluster, wait_for
 
-SYSTEMS = ["kafka", "page-cache", "flush"]
+from .rig.markdown import print_header, print_row
+from .rig.options import positive
+from .rig.probes import memory_bytes
+from .rig.systems import KAFKA, SYSTEMS, running
+
 TOPIC = "load"
 STATE_TOPIC = "__transaction_state"
 FIND_COORDINATOR, INIT_PRODUCER_ID = 10, 22
@@ -107,13 +110,6 @@ def initialize_ids(cluster: Cluster, numbers: range) -> None:
         list(pool.map(initialize_share, range(INITIALIZING_THREADS)))
 
 
-def memory_bytes(broker: Broker) -> int:
-    if isinstance(broker, KafkaNode):
-        # The histogram follows a full collection and ends with the total size.
-        return int(subprocess.check_output(["jcmd", str(broker.pid), "GC.class_histogram"]).split()[-1])
-    return broker.resident_bytes()
-
-
 def bytes_per_idle_id(cluster: Cluster, ids: int) -> float:
     # The first tenth pays for connections, buffers and threads.
     initialize_ids(cluster, range(ids, ids + ids // 10))
@@ -122,19 +118,11 @@ def bytes_per_idle_id(cluster: Cluster, ids: int) -> float:
     return (sum(map(memory_bytes, cluster.brokers)) - before) / ids
 
 
-def measure(system: str, directory: Path, options: argparse.Namespace) -> tuple[float, list[str]]:
+def measure(system: str, options: argparse.Namespace) -> tuple[float, list[str]]:
     """Commits per second, and the other cells of the system's row."""
-    partitions = str(options.partitions)
-    if system == "kafka":
-        cluster: Cluster = KafkaCluster(directory, 3, PRODUCTION_JVM, num_partitions=partitions,
-                                        **benchmark_settings(3))
-        warm_up = options.kafka_warm_up
-    else:
-        cluster = Cluster(directory, num_partitions=partitions, vltava_durability=system, **benchmark_settings(3))
-        warm_up = options.warm_up
-    with ExitStack() as cleanup:
-        cleanup.callback(cluster.destroy)
-        cluster.start()
+    warm_up = options.kafka_warm_up if system == KAFKA else options.warm_up
+    settings = {"num.partitions": str(options.partitions)}
+    with running(system, 3, settings, options.directory) as cluster, ExitStack() as cleanup:
         cluster.ask(lambda connection: wire.metadata(connection, [TOPIC], create=True))
         cluster.wait_in_sync(TOPIC)
         load = Load(cluster, options.partitions, options.producers)
@@ -153,12 +141,6 @@ def measure(system: str, directory: Path, options: argparse.Namespace) -> tuple[
     ]
 
 
-def positive(text: str) -> int:
-    if int(text) < 1:
-        raise ValueError(text)
-    return int(text)
-
-
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     for flag, default, meaning in [
@@ -175,16 +157,13 @@ def main() -> None:
     parser.add_argument("--directory", help="where the data is kept during the run; use a real disk")
     options = parser.parse_args()
 
-    print(f"{options.producers} producers, {options.partitions} partitions, {os.cpu_count()} cores\n")
-    print("| system | commits/s | ratio to Kafka | p50 ms | p99 ms | pauses after SIGKILL, s | bytes per idle id |")
-    print("|---|---|---|---|---|---|---|", flush=True)
+    print(f"{options.producers} producers, {options.partitions} partitions, {os.cpu_count()} cores")
+    print_header("commits/s", "ratio to Kafka", "p50 ms", "p99 ms", "pauses after SIGKILL, s", "bytes per idle id")
     rates: dict[str, float] = {}
     for system in sorted(options.systems, key=SYSTEMS.index):
-        with tempfile.TemporaryDirectory(dir=options.directory) as directory:
-            rates[system], cells = measure(system, Path(directory), options)
-        name = "Apache Kafka" if system == "kafka" else f"Vltava, `{system}`"
-        ratio = f"{rates[system] / rates['kafka']:.2f}" if "kafka" in rates else "-"
-        print(f"| {name} | {rates[system]:.0f} | {ratio} | {' | '.join(cells)} |", flush=True)
+        rates[system], cells = measure(system, options)
+        ratio = f"{rates[system] / rates[KAFKA]:.2f}" if KAFKA in rates else "-"
+        print_row(system, f"{rates[system]:.0f}", ratio, *cells)
 
 
 if __name__ == "__main__":

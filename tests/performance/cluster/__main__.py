@@ -45,10 +45,14 @@ from pathlib import Path
 
 from harness.processes import binary
 
-from . import loads, plan, programs, report
-from .disks import alternation, cases, device, volume
+from ..rig import device, programs
+from ..rig.load import Load
+from ..rig.options import setting
+from ..rig.results import Results, Sample
+from ..rig.systems import FLUSH, KAFKA, PAGE_CACHE, SIZES, SYSTEMS
+from . import counts, loads, plan, report
+from .disks import alternation, cases, volume
 from .measurements import Window
-from .results import Results, Sample
 from .run import Run
 
 
@@ -58,20 +62,13 @@ def positive(text: str) -> float:
     return float(text)
 
 
-def setting(text: str) -> tuple[str, str]:
-    key, value = text.split("=", 1)
-    if not key:
-        raise ValueError(text)
-    return key, value
-
-
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     names = [load.name for load in loads.ALL]
-    parser.add_argument("--systems", nargs="+", choices=list(dict.fromkeys(loads.SYSTEMS + cases.SYSTEMS)),
+    parser.add_argument("--systems", nargs="+", choices=list(dict.fromkeys(SYSTEMS + cases.SYSTEMS)),
                         help="default: kafka and flush, page-cache for 1000p on three brokers, and the others for "
                         "some of the alternating loads, as --plan shows")
-    parser.add_argument("--brokers", nargs="+", type=int, choices=list(loads.SIZES), default=list(loads.SIZES),
+    parser.add_argument("--brokers", nargs="+", type=int, choices=list(SIZES), default=list(SIZES),
                         help="cluster sizes (default: both); one broker runs only the throughput and latency loads")
     parser.add_argument("--loads", nargs="+", choices=names + cases.NAMES, default=names)
     parser.add_argument("--rounds", type=int, default=3, help="of the short throughput and latency loads (default 3)")
@@ -156,28 +153,28 @@ def parts(options: argparse.Namespace) -> list[plan.Part]:
         plan.Part(system, size, {
             load: plan.expected_seconds(system, size, load, options.rounds, round_seconds, options.sustained_seconds)
             for load in loads.ALL if is_chosen(options, system, size, load)})
-        for system in reversed(loads.SYSTEMS) for size in sorted(set(options.brokers))
+        for system in reversed(SYSTEMS) for size in sorted(set(options.brokers))
     ]
     return [part for part in planned if part.steps]
 
 
-def is_chosen(options: argparse.Namespace, system: str, size: int, load: loads.Load) -> bool:
-    systems = options.systems or loads.SYSTEMS
+def is_chosen(options: argparse.Namespace, system: str, size: int, load: Load) -> bool:
+    systems = options.systems or SYSTEMS
     if load.name not in options.loads or system not in systems:
         return False
-    if (size == 1 and load not in loads.ON_ONE_BROKER) or (system == loads.KAFKA and load in loads.VLTAVA_ONLY):
+    if (size == 1 and load not in loads.ON_ONE_BROKER) or (system == KAFKA and load in loads.VLTAVA_ONLY):
         return False
-    if system == loads.PAGE_CACHE and not options.systems:
+    if system == PAGE_CACHE and not options.systems:
         return size == 3 and load is loads.THOUSAND_PARTITIONS
     # 10,000 partitions take long, so a run of several loads measures them on the default mode only.
-    return load is not loads.MANY_PARTITIONS or system == loads.FLUSH or 1 in (len(systems), len(options.loads))
+    return load is not loads.MANY_PARTITIONS or system == FLUSH or 1 in (len(systems), len(options.loads))
 
 
 def measure(options: argparse.Namespace) -> Results:
     deadline = time.monotonic() + options.minutes * 60
     programs.build_load_program()
     if loads.ALLOCATIONS.name in options.loads:
-        programs.build_allocation_counter()
+        counts.build_allocation_counter()
     description: dict[str, object] = {
         "date": time.strftime("%Y-%m-%d %H:%M"),
         "cores": os.cpu_count(),

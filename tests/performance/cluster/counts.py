@@ -4,15 +4,18 @@ import sys
 import time
 from collections import defaultdict
 from contextlib import ExitStack
+from pathlib import Path
 
 from harness.processes import LOOPBACK, cpu_seconds
 
-from . import limits, loads, measurements, probes, programs
-from .brokers import Brokers
-from .loads import Load
+from ..rig import probes, programs
+from ..rig.brokers import Brokers
+from ..rig.load import Load
+from ..rig.results import Figures
+from . import limits, loads, measurements
 from .measurements import Window
-from .results import Figures
 
+ALLOCATION_COUNTER = programs.TARGET / "allocation_counter.so"
 DATA_THREADS = 4
 #: Starts the name of a figure that is a thread's percentage of its broker's CPU time: `thread/<node id>/<name>`.
 THREAD_PREFIX = "thread/"
@@ -66,11 +69,16 @@ def count_events(brokers: Brokers, topic: str, load: Load, window: Window,
     return streamed, rates
 
 
+def build_allocation_counter() -> None:
+    source = Path(__file__).with_name("allocation_counter.c")
+    programs.run("cc", "-O2", "-Wall", "-shared", "-fPIC", "-o", ALLOCATION_COUNTER, source)
+
+
 def preload_allocation_counter(brokers: Brokers) -> None:
     """Call before the brokers start. They share one counter, which slows them down."""
     file = brokers.cluster.directory / "allocations"
     file.write_bytes(bytes(8))
-    command = ("env", f"LD_PRELOAD={programs.ALLOCATION_COUNTER}", f"ALLOCATION_COUNT_FILE={file}")
+    command = ("env", f"LD_PRELOAD={ALLOCATION_COUNTER}", f"ALLOCATION_COUNT_FILE={file}")
     for broker in brokers.cluster.brokers:
         broker.home = LOOPBACK._replace(enter=command)
 

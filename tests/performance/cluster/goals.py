@@ -3,9 +3,11 @@
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
+from ..rig.load import Load
+from ..rig.results import Results, is_compiling
+from ..rig.systems import FLUSH, KAFKA, PAGE_CACHE
 from . import loads
-from .loads import FLUSH, KAFKA, LIMITS, PAGE_CACHE, Load
-from .results import Results, is_compiling
+from .loads import LIMITS
 
 #: Heap allocations per batch of commit c0fdbb1. The goal is a quarter of each.
 BASELINE_ALLOCATIONS = {loads.LONE_RECORDS: 114, loads.SMALL_BATCHES: 36, loads.THOUSAND_PARTITIONS: 35}

@@ -1,5 +1,6 @@
 """What the disk and the loopback interface allow, without a broker."""
 
+import mmap
 import os
 import socket
 import statistics
@@ -11,10 +12,11 @@ from concurrent.futures import ThreadPoolExecutor
 from itertools import cycle
 from pathlib import Path
 
-from .results import Figures
+from ..rig.results import Figures
 
 CHUNK_BYTES = 256 << 10
 BYTES_PER_SYNC = 8 << 20
+CONCURRENT_WRITERS = 8
 
 
 def measure(directory: Path) -> Figures:
@@ -27,6 +29,28 @@ def measure(directory: Path) -> Figures:
         "disk_sync_ms": small_sync_ms(directory),
         "loopback_mb_per_second": loopback_mb_per_second(),
     }
+
+
+def measure_slow_disk(mount_point: Path) -> Figures:
+    """The time of a synchronous overwrite of 4 KiB, alone and beside others."""
+    file, block = mount_point / "probe", mmap.mmap(-1, 4096)
+    file.write_bytes(bytes(CONCURRENT_WRITERS * len(block)))
+    descriptor = os.open(file, os.O_WRONLY | os.O_DIRECT | os.O_DSYNC)
+
+    def write_ms(index: int) -> float:
+        def write() -> None:
+            os.pwrite(descriptor, block, index * len(block))
+
+        return median_ms(write, 0)
+
+    try:
+        os.fsync(descriptor)
+        with ThreadPoolExecutor(CONCURRENT_WRITERS) as pool:
+            return {"slow_write_ms": write_ms(0),
+                    "slow_concurrent_write_ms": max(pool.map(write_ms, range(CONCURRENT_WRITERS)))}
+    finally:
+        os.close(descriptor)
+        file.unlink()
 
 
 def write_copy(directory: Path, deadline: float) -> tuple[int, float]:

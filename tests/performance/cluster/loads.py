@@ -1,36 +1,8 @@
-"""The systems and the loads that the benchmark knows."""
+"""The loads that the benchmark knows."""
 
-from dataclasses import dataclass, replace
-from enum import Enum
+from dataclasses import replace
 
-KAFKA, PAGE_CACHE, FLUSH = "kafka", "page-cache", "flush"
-SYSTEMS = [KAFKA, PAGE_CACHE, FLUSH]
-SIZES = {1: "one broker", 3: "three brokers"}
-
-
-class Client(Enum):
-    FRANZ_GO = "franz-go"
-    #: Resends encoded requests, and reads only the batches' headers.
-    CHEAP = "cheap"
-    JAVA = "java"
-
-
-@dataclass(frozen=True)
-class Load:
-    """One producer and one consumer on the tail. A rate of 0 means as fast as the brokers accept records."""
-
-    name: str
-    title: str
-    rate: int = 0
-    partitions: int = 6
-    record_bytes: int = 1024
-    batch_bytes: int = 1_000_000
-    lz4: bool = False
-    topic_configs: tuple[tuple[str, int], ...] = ()
-    client: Client = Client.FRANZ_GO
-    #: Of the cheap client's producer.
-    connections: int = 1
-
+from ..rig.load import Load
 
 LARGE_BATCHES = Load("1mb", "1 MB batches")
 SMALL_BATCHES = Load("16kib", "16 KiB batches", batch_bytes=16384)

@@ -11,10 +11,11 @@ from pathlib import Path
 
 from harness.processes import cpu_seconds, wait_for
 
-from . import client, loads, probes
-from .brokers import Brokers
-from .loads import Load
-from .results import Figures
+from ..rig import client, probes
+from ..rig.brokers import Brokers
+from ..rig.load import Load
+from ..rig.results import Figures
+from . import loads
 
 BACKLOG_BYTES = 512 << 20
 #: The most that the topic of a short round may take on all brokers together.
@@ -35,7 +36,7 @@ class Window:
 
 
 def start_client(brokers: Brokers, topic: str, load: Load, window: Window,
-                 **overrides: object) -> AbstractContextManager[client.Client]:
+                 **overrides: object) -> AbstractContextManager[client.Running]:
     timeout = brokers.timeout(window.warm_up_seconds + window.seconds + 45)
     return client.start(brokers.cluster.bootstrap, topic, load, timeout, warm_up_seconds=window.warm_up_seconds,
                         seconds=window.seconds, **overrides)
@@ -47,7 +48,7 @@ def stream(brokers: Brokers, topic: str, load: Load, window: Window, watch: Call
     return observe(brokers, topic, load, window, start_client(brokers, topic, load, window, **overrides), watch)
 
 
-def observe(brokers: Brokers, topic: str, load: Load, window: Window, starting: AbstractContextManager[client.Client],
+def observe(brokers: Brokers, topic: str, load: Load, window: Window, starting: AbstractContextManager[client.Running],
             watch: Callable[[], None] = lambda: None) -> Figures:
     """`stream` with any client that reports as the load program does."""
     with ExitStack() as stack:

@@ -2,8 +2,9 @@
 
 from dataclasses import dataclass
 
+from ..rig.load import Load
+from ..rig.systems import KAFKA, SIZES
 from . import loads
-from .loads import KAFKA, Load
 
 #: Expected seconds on two cores, as (Vltava, Kafka), of the loads whose length the options do not set.
 FIXED_SECONDS = {
@@ -26,7 +27,7 @@ class Part:
     steps: dict[Load, float]
 
     def __str__(self) -> str:
-        return f"{self.system}, {loads.SIZES[self.size]}"
+        return f"{self.system}, {SIZES[self.size]}"
 
     @property
     def seconds(self) -> float:

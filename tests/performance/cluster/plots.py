@@ -7,10 +7,11 @@ from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 from matplotlib.patches import Patch
 
+from ..rig.load import Load
+from ..rig.markdown import NOT_WARM, number
+from ..rig.results import Results, is_compiling
+from ..rig.systems import FLUSH, KAFKA, PAGE_CACHE, SIZES, SYSTEMS
 from . import loads
-from .loads import FLUSH, KAFKA, PAGE_CACHE, SYSTEMS, Load
-from .markdown import NOT_WARM, number
-from .results import Results, is_compiling
 
 LABELS = {KAFKA: "Apache Kafka, no fsync", PAGE_CACHE: "Vltava, page-cache", FLUSH: "Vltava, flush (default)"}
 COLORS = {KAFKA: "#999999", PAGE_CACHE: "#8fc3e8", FLUSH: "#0b62a4"}
@@ -34,12 +35,12 @@ def draw(results: Results, directory: Path) -> None:
 
 def plot(results: Results, title: str, figure: str, plotted: list[Load]) -> Figure:
     """One row for each size and one panel for each load. Each panel has its own linear scale from zero."""
-    sizes = [size for size in loads.SIZES if results.on(size).samples]
+    sizes = [size for size in SIZES if results.on(size).samples]
     systems = [system for system in SYSTEMS if any(results.of(system, load.name) for load in plotted)]
     canvas = Figure(figsize=(8, 0.8 + 1.9 * len(sizes)), layout="constrained")
     canvas.suptitle(title, fontweight="bold")
     for row, size in zip(canvas.subplots(len(sizes), len(plotted), squeeze=False), sizes, strict=True):
-        row[0].set_ylabel(loads.SIZES[size], fontweight="bold")
+        row[0].set_ylabel(SIZES[size], fontweight="bold")
         for axes, load in zip(row, plotted, strict=True):
             draw_panel(axes, results.on(size), load, figure)
     compiling = any(is_compiling(results.on(size).of(KAFKA, load.name)) for size in sizes for load in plotted)

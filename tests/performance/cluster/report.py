@@ -2,13 +2,15 @@
 
 from collections.abc import Iterator
 
+from ..rig.load import Load
+from ..rig.markdown import NOT_WARM, number, spread, table
+from ..rig.results import Results, compiler_percent, is_compiling
+from ..rig.systems import FLUSH, KAFKA, PAGE_CACHE, SIZES, SYSTEMS
 from . import loads
 from .counts import FOLLOWER_ONLY, THREAD_PREFIX
 from .disks import table as disks_table
 from .goals import MANY_PARTITIONS_FIGURES, disk_mb_per_second, goals, limited_by, peak_memory, ratio
-from .loads import FLUSH, KAFKA, LIMITS, PAGE_CACHE, SLOW_DISK, SYSTEMS, Load
-from .markdown import NOT_WARM, number, spread, table
-from .results import Results, compiler_percent, is_compiling
+from .loads import LIMITS, SLOW_DISK
 
 NAMES = {KAFKA: "Kafka", PAGE_CACHE: "`page-cache`", FLUSH: "`flush`"}
 
@@ -63,7 +65,7 @@ LIMIT_FIGURES = [
 def markdown(results: Results) -> str:
     limit_rows = [[title, spread(values)] for figure, title in LIMIT_FIGURES
                   if (values := results.values(LIMITS, LIMITS, figure) + results.values(LIMITS, SLOW_DISK, figure))]
-    by_size = {size: results.on(size) for size in loads.SIZES
+    by_size = {size: results.on(size) for size in SIZES
                if any(results.on(size).of(system, load.name) for system in SYSTEMS for load in loads.ALL)}
     sections = [
         "\n".join("- " + "; ".join(f"{name}: {value}" for name, value in run.items() if value != "")
@@ -72,7 +74,7 @@ def markdown(results: Results) -> str:
         ratio_table(by_size),
         *(section for size, each in by_size.items() for section in size_sections(each, size)),
         table(["limit of the machine", "median (lowest–highest)"], limit_rows),
-        "\n".join(f"- Failed: {sample.load} on {sample.system}, {loads.SIZES[sample.brokers]}: "
+        "\n".join(f"- Failed: {sample.load} on {sample.system}, {SIZES[sample.brokers]}: "
                   + " ".join(str(sample.error).split()) for sample in results.failures()),
     ]
     return "\n\n".join(section for section in sections if section) + "\n"
@@ -82,7 +84,7 @@ def ratio_table(by_size: dict[int, Results]) -> str:
     rows = [[f"{load.title}: {what.partition(',')[0]}", *(ratio_cell(each, load, figure) for each in by_size.values())]
             for load, figure, what in HEADLINES]
     rows.append(["highest resident memory", *map(memory_ratio_cell, by_size.values())])
-    text = table(["`flush` ÷ Kafka", *(loads.SIZES[size] for size in by_size)], rows)
+    text = table(["`flush` ÷ Kafka", *(SIZES[size] for size in by_size)], rows)
     return text and f"{text}\n\nA **bold** ratio is a loss for Vltava. ≈ The rounds' ranges overlap. {NOT_WARM}."
 
 
@@ -90,7 +92,7 @@ def size_sections(results: Results, size: int) -> Iterator[str]:
     def cells(load: Load, figure: str, what: str) -> list[str]:
         return [f"{load.title}: {what}", *(cell(results, system, load, figure) for system in SYSTEMS)]
 
-    yield f"### {loads.SIZES[size].capitalize()}"
+    yield f"### {SIZES[size].capitalize()}"
     rows = [[*cells(load, figure, what), ratio_cell(results, load, figure),
              number(compiler_percent(results.of(KAFKA, load.name)))] for load, figure, what in COMPARED]
     rows.append(["highest resident memory, MB", *(number(peak_memory(results, system)) for system in SYSTEMS),

@@ -10,12 +10,14 @@ from dataclasses import dataclass
 from functools import cache, partial
 from pathlib import Path
 
-from . import counts, limits, loads, measurements, plan, probes, report
-from .brokers import Brokers
-from .loads import KAFKA, Load
+from ..rig import probes
+from ..rig.brokers import Brokers
+from ..rig.load import Load
+from ..rig.results import Figures, Results, Sample, is_compiling
+from ..rig.systems import KAFKA
+from . import counts, limits, loads, measurements, plan, report
 from .measurements import Window
 from .plan import MARGIN_SECONDS, Part
-from .results import Figures, Results, Sample, is_compiling
 
 Measurement = Callable[[], Figures]
 

@@ -22,8 +22,8 @@ from harness.links import Links
 from harness.processes import Broker, Cluster, wait_for
 from harness.topics import create_topic
 
-from ..cluster import probes
-from ..cluster.results import WARM_COMPILER_PERCENT
+from ..rig import probes, programs
+from ..rig.results import WARM_COMPILER_PERCENT
 from . import clients
 from .clients import NAMES, ROLES, TOPIC, TRANSACTIONAL_TOPIC, Client, Load
 from .sites import SITES
@@ -153,7 +153,7 @@ def main() -> None:
     load = Load(options.partitions, is_pipelined=not SILENT_FAULTS.isdisjoint(options.faults),
                 has_published_settings=options.settings == "published")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    clients.build_go_client()
+    programs.build_go_program("failover", clients.GO_CLIENT)
     results: dict[str, list[Pauses]] = {fault: [] for fault in options.faults}
     with TemporaryDirectory(prefix="vltava-failover-") as name, SITES[options.site](Path(name)) as (cluster, links):
         for topic in TOPICS:

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from harness.kafka import java_command
 
-from ..cluster.programs import ROOT, TARGET
+from ..rig.programs import TARGET
 from . import audit, settings
 from .audit import Record
 
@@ -39,11 +39,6 @@ class Load:
     #: Whether they send without waiting for the last acknowledgement.
     is_pipelined: bool
     has_published_settings: bool
-
-
-def build_go_client() -> None:
-    subprocess.run(["go", "build", "-buildvcs=false", "-o", GO_CLIENT, "./failover"], cwd=ROOT / "tests/clients/go",
-                   check=True)
 
 
 def topic_of(name: str) -> str:

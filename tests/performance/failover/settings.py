@@ -1,6 +1,6 @@
 """Reads the client settings from the manual, so that the benchmark measures what is published."""
 
-from ..cluster.programs import ROOT
+from ..rig.programs import ROOT
 
 PAGE = ROOT / "docs/develop/client-timeouts.md"
 

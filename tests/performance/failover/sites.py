@@ -2,7 +2,6 @@
 
 import os
 import shutil
-import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -12,7 +11,7 @@ from harness.kafka import PRODUCTION_JVM, KafkaCluster
 from harness.links import Links, linked_cluster
 from harness.processes import REPLICATED, Broker, Cluster
 
-from ..cluster.programs import ROOT
+from ..rig.programs import ROOT, run
 
 Site = Iterator[tuple[Cluster, Links | None]]
 
@@ -35,10 +34,6 @@ def namespaces(directory: Path) -> Site:
         yield cluster.start(), links
 
 
-def output_of(*command: str) -> str:
-    return subprocess.run(command, check=True, capture_output=True, text=True).stdout.strip()
-
-
 class Container(Broker):
     def __init__(self, node_id: int, container: str, directory: Path) -> None:
         super().__init__(node_id, directory, {}, 9091 + node_id)
@@ -57,7 +52,7 @@ class Container(Broker):
         self.docker("stop")
 
     def docker(self, command: str) -> None:
-        output_of("docker", command, self.container)
+        run("docker", command, self.container)
         self.is_running = command == "start"
 
 
@@ -67,13 +62,13 @@ def containers(directory: Path) -> Site:
     program = ["docker-compose"] if shutil.which("docker-compose") else ["docker", "compose"]
     compose = [*program, "--file", str(ROOT / "deploy/compose/three-brokers.yml"), "-p", f"failover-{os.getpid()}"]
     try:
-        output_of(*compose, "up", "--detach")
+        run(*compose, "up", "--detach")
         cluster = Cluster(directory)
-        cluster.brokers = [Container(node, output_of(*compose, "ps", "--quiet", f"broker-{node}"), directory)
+        cluster.brokers = [Container(node, run(*compose, "ps", "--quiet", f"broker-{node}"), directory)
                            for node in (1, 2, 3)]
         yield cluster.start(), None
     finally:
-        output_of(*compose, "down", "--volumes")
+        run(*compose, "down", "--volumes")
 
 
 SITES = {site.__name__: site for site in (loopback, containers, namespaces, kafka)}

@@ -18,9 +18,11 @@ from typing import Any
 from harness import history
 from harness.processes import wait_for
 
+from ..rig.options import setting
+from ..rig.systems import KAFKA, VLTAVA
 from .probe import Probe
 from .rows import ROWS, Scene
-from .testbed import KAFKA, TIMEOUT_SECONDS, VLTAVA, Testbed, started
+from .testbed import TIMEOUT_SECONDS, Testbed, started
 
 CLIENTS = ("probe", "librdkafka")
 #: With its defaults, librdkafka would wait a minute for a silent broker of either system.
@@ -95,11 +97,6 @@ def measure_system(system: str, options: argparse.Namespace) -> dict[str, list[s
             if name is None:
                 break
     return results
-
-
-def setting(text: str) -> tuple[str, str]:
-    name, value = text.split("=", 1)
-    return name, value
 
 
 def parse_options() -> argparse.Namespace:

@@ -17,9 +17,9 @@ from harness.links import Links, linked_cluster
 from harness.loop_disk import file_system
 from harness.processes import Broker, Cluster, benchmark_settings, wait_for
 
-from ..cluster.brokers import AUTOTUNED_SOCKETS, JVM_OPTIONS
+from ..rig.brokers import AUTOTUNED_SOCKETS, JVM_OPTIONS
+from ..rig.systems import KAFKA
 
-KAFKA, VLTAVA = "kafka", "vltava"
 TLS_PORT = 9094
 TIMEOUT_SECONDS = 240
 

@@ -14,8 +14,9 @@ import tempfile
 from pathlib import Path
 from typing import NamedTuple
 
-from harness.processes import Broker, Cluster, cpu_seconds
+from harness.processes import Cluster, cpu_seconds, running
 
+from ..rig.probes import anonymous_bytes
 from .kinds import KINDS, TIMEOUT, Kind
 
 FACTOR = 10
@@ -43,28 +44,19 @@ class Cost(NamedTuple):
     memory_bytes: int
 
 
-def anonymous_bytes(broker: Broker) -> int:
-    """Resident memory without the program's own pages, which are read as code first runs."""
-    lines = Path(f"/proc/{broker.pid}/status").read_text().splitlines()
-    return next(int(line.split()[1]) * 1024 for line in lines if line.startswith("RssAnon:"))
-
-
 def measure(kind: Kind, count: int, parent: Path | None) -> Cost:
     """Runs the workload on a new broker."""
     with tempfile.TemporaryDirectory(dir=parent) as directory:
         cluster = Cluster(Path(directory), 1, False, None, None, None, **SETTINGS, **kind.settings)
-        try:
-            broker = cluster.start().brokers[0]
-            with broker.connect(TIMEOUT) as connection:
-                phases = kind.workload(broker, connection, count)
-                next(phases)
-                before = Cost(cpu_seconds(broker.pid), anonymous_bytes(broker))
-                next(phases)
-                memory = anonymous_bytes(broker)
-                next(phases, None)
-                return Cost(cpu_seconds(broker.pid) - before.cpu_seconds, memory - before.memory_bytes)
-        finally:
-            cluster.destroy()
+        broker = cluster.broker(1)
+        with running(cluster), broker.connect(TIMEOUT) as connection:
+            phases = kind.workload(broker, connection, count)
+            next(phases)
+            before = Cost(cpu_seconds(broker.pid), anonymous_bytes(broker.pid))
+            next(phases)
+            memory = anonymous_bytes(broker.pid)
+            next(phases, None)
+            return Cost(cpu_seconds(broker.pid) - before.cpu_seconds, memory - before.memory_bytes)
 
 
 def memory_directory() -> Path | None:

@@ -10,12 +10,13 @@ from contextlib import ExitStack, nullcontext
 from dataclasses import replace
 from itertools import product
 
-from .. import testbed
-from ..cluster import programs
-from ..cluster.disks import warm_pages
-from ..cluster.loads import SIZES, SYSTEMS
-from ..cluster.results import Results
-from ..testbed import DISKS, FAST, positive, progress
+from ..rig import programs, warm_pages
+from ..rig.brokers import started
+from ..rig.markdown import progress
+from ..rig.options import argument_parser, positive
+from ..rig.results import Results
+from ..rig.slow_device import DISKS, FAST, directory_on
+from ..rig.systems import SIZES, SYSTEMS
 from . import cases, report, rounds, tools
 
 #: The rounds may touch every block in time, so this much must fit into memory.
@@ -25,7 +26,7 @@ FIRST_WARM_UP_FACTOR = 4
 
 
 def parse_options() -> argparse.Namespace:
-    parser = testbed.argument_parser("race", __doc__)
+    parser = argument_parser("race", __doc__)
     add = parser.add_argument
     add("--brokers", nargs="+", type=int, choices=SIZES, default=list(SIZES), help="also the replication factor")
     add("--disks", nargs="+", choices=DISKS, default=DISKS, help="a write to the slow disk takes 1 ms")
@@ -43,9 +44,9 @@ def race(client: tools.Tools, size: int, disk: str, options: argparse.Namespace)
     scale = options.scale * (1 if size == 1 else 0.5) * (1 if disk == FAST else 0.5)
     results = Results()
     finished: list[cases.Case] = []
-    with testbed.directory_on(disk, options.directory, SLOW_DISK_BYTES) as directory, ExitStack() as stack:
+    with directory_on(disk, options.directory, SLOW_DISK_BYTES) as directory, ExitStack() as stack:
         overrides = {"log.retention.check.interval.ms": "200", **dict(options.override)}
-        systems = [stack.enter_context(testbed.started(system, directory, size, overrides, deletes_topics=True))
+        systems = [stack.enter_context(started(system, directory, size, overrides, deletes_topics=True))
                    for system in SYSTEMS]
         try:
             for name in options.loads:

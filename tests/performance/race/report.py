@@ -2,9 +2,9 @@
 
 import statistics
 
-from ..cluster.loads import FLUSH, KAFKA, PAGE_CACHE, SYSTEMS
-from ..cluster.markdown import NOT_WARM, bold, goal, number, spread, table
-from ..cluster.results import Results, is_compiling
+from ..rig.markdown import NOT_WARM, bold, goal, number, spread, table
+from ..rig.results import Results, is_compiling
+from ..rig.systems import FLUSH, KAFKA, PAGE_CACHE, SYSTEMS
 from .cases import CONSUMER, Case
 
 MODES = [FLUSH, PAGE_CACHE]

@@ -4,14 +4,11 @@ import time
 
 from harness.processes import cpu_seconds, wait_for
 
-from ..cluster import probes
-from ..cluster.brokers import Brokers
-from ..cluster.disks import device
-from ..cluster.disks.rounds import new_topic
-from ..cluster.loads import Load
-from ..cluster.markdown import number
-from ..cluster.results import Sample, is_compiling
-from ..testbed import progress
+from ..rig import device, probes
+from ..rig.brokers import Brokers
+from ..rig.load import Load
+from ..rig.markdown import number, progress
+from ..rig.results import Sample, is_compiling
 from .cases import CONSUMER, ROUND_TRIPS, Case
 from .tools import Tools
 
@@ -22,7 +19,7 @@ FOLLOWER_START_SECONDS = 1.5
 
 
 def measure(tools: Tools, brokers: Brokers, case: Case) -> Sample:
-    with new_topic(brokers, Load(case.name, case.title, partitions=case.partitions)) as topic:
+    with brokers.topic_on_idle_disk(Load(case.name, case.title, partitions=case.partitions)) as topic:
         wait_for(f"the logs of {topic}",
                  lambda: len(brokers.partition_directories(topic)) == case.partitions * brokers.size)
         time.sleep(FOLLOWER_START_SECONDS if brokers.is_kafka and brokers.size > 1 else LEADER_START_SECONDS)
@@ -30,7 +27,7 @@ def measure(tools: Tools, brokers: Brokers, case: Case) -> Sample:
         if case.name == CONSUMER.name:
             tools.produce(*target, case.producer_options)
             device.settle(brokers.log_dir)
-        cpu_before, compiler_before = cpu_seconds(*brokers.pids), compiler_seconds(brokers)
+        cpu_before, compiler_before = cpu_seconds(*brokers.pids), probes.compiler_seconds(brokers.pids)
         match case.name:
             case CONSUMER.name:
                 rate = tools.consume(*target)
@@ -38,7 +35,8 @@ def measure(tools: Tools, brokers: Brokers, case: Case) -> Sample:
                 rate = tools.round_trips(*target)
             case _:
                 rate = tools.produce(*target, case.producer_options)
-        compiler, cpu = compiler_seconds(brokers) - compiler_before, cpu_seconds(*brokers.pids) - cpu_before
+        compiler = probes.compiler_seconds(brokers.pids) - compiler_before
+        cpu = cpu_seconds(*brokers.pids) - cpu_before
         figures = {"records_per_second": rate, "cpu_us_per_record": (cpu - compiler) / case.records * 1e6,
                    "resident_mb": brokers.resident_mb()}
         brokers.require_healthy(topic)
@@ -54,7 +52,3 @@ def warm_up(tools: Tools, brokers: Brokers, case: Case, most_seconds: float) -> 
     with probes.prioritized_compilers(brokers.pids):
         while is_compiling([measure(tools, brokers, case)]) and time.monotonic() < end:
             pass
-
-
-def compiler_seconds(brokers: Brokers) -> float:
-    return sum(probes.compiler_cpu_seconds(brokers.pids).values())

@@ -11,12 +11,12 @@ import signal
 from itertools import product
 from typing import NamedTuple
 
-from .. import testbed
-from ..cluster import programs
-from ..cluster.brokers import Brokers
-from ..cluster.disks import device
-from ..cluster.loads import FLUSH, KAFKA, SIZES, SYSTEMS
-from ..testbed import DISKS, SLOW, positive, progress
+from ..rig import device, programs
+from ..rig.brokers import Brokers, started
+from ..rig.markdown import progress
+from ..rig.options import argument_parser, positive
+from ..rig.slow_device import DISKS, SLOW, directory_on
+from ..rig.systems import FLUSH, KAFKA, SIZES, SYSTEMS
 from . import restarts, steady
 from .producer import Producer
 
@@ -44,7 +44,7 @@ LOADS = {
 
 
 def parse_options() -> argparse.Namespace:
-    parser = testbed.argument_parser("wide", __doc__)
+    parser = argument_parser("wide", __doc__)
     parser.add_argument("--loads", nargs="+", choices=LOADS, default=[RESTARTS], help="each gets new brokers")
     parser.add_argument("--systems", nargs="+", choices=SYSTEMS, default=[FLUSH], help="one runs at a time")
     parser.add_argument("--disk", choices=DISKS, default=SLOW, help="a write to the slow disk takes 1 ms")
@@ -87,8 +87,8 @@ def main() -> None:
         programs.fetch_kafka()
     for load, system in product(options.loads, options.systems):
         shape = LOADS[load]._replace(**{name: value for name, value in vars(options).items() if name in Shape._fields})
-        with (testbed.directory_on(options.disk, options.directory, SLOW_DISK_BYTES) as directory,
-              testbed.started(system, directory, shape.brokers, dict(options.override), False) as brokers,
+        with (directory_on(options.disk, options.directory, SLOW_DISK_BYTES) as directory,
+              started(system, directory, shape.brokers, dict(options.override), False) as brokers,
               # epoll would round each sleep up to a millisecond, which would count as latency.
               asyncio.Runner(loop_factory=lambda: asyncio.SelectorEventLoop(selectors.SelectSelector())) as runner):
             runner.run(measure(brokers, load, shape, options.disk))

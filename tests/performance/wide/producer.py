@@ -12,8 +12,8 @@ from typing import NamedTuple
 
 from harness import wire
 
-from ..cluster.brokers import Brokers
-from ..cluster.loads import Load
+from ..rig.brokers import Brokers
+from ..rig.load import Load
 from .ledger import Ledger
 from .pipeline import Pipeline
 

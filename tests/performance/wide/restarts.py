@@ -11,9 +11,8 @@ from typing import Any
 from harness import wire
 from harness.processes import Broker, wait_for
 
-from ..cluster.brokers import Brokers
-from ..cluster.markdown import bold, number, table
-from ..testbed import progress
+from ..rig.brokers import Brokers
+from ..rig.markdown import bold, number, progress, table
 from .producer import TIMEOUT_SECONDS, Producer, latency_ms
 
 PERCENTILES = {"p50, ms": 50, "p99, ms": 99, "longest, ms": 100}

@@ -5,9 +5,9 @@ import time
 
 from harness.processes import cpu_seconds
 
-from ..cluster.brokers import Brokers
-from ..cluster.disks import device
-from ..cluster.markdown import bold, goal, number, table
+from ..rig import device
+from ..rig.brokers import Brokers
+from ..rig.markdown import bold, goal, number, table
 from .producer import Producer, latency_ms
 
 GOALS = ("✓ meets a goal and ✗ misses it: 98 % of the rate or more, a p99 under 50 ms, "

@@ -12,13 +12,15 @@ from pathlib import Path
 from harness.loop_disk import file_system
 from harness.object_store import FileStore
 
+from ...rig import device, slow_device, warm_pages
+from ...rig.brokers import Brokers
+from ...rig.results import Figures, Sample
+from ...rig.systems import FLUSH, KAFKA
 from .. import limits
-from ..brokers import Brokers
-from ..loads import FLUSH, KAFKA, LIMITS, SLOW_DISK
+from ..loads import LIMITS, SLOW_DISK
 from ..measurements import Window
-from ..results import Figures, Sample
 from ..run import Run
-from . import background, cases, device, rounds, slow_device, warm_pages
+from . import background, cases, rounds
 from .background import Stream
 from .cases import BASELINE, KAFKA_FLUSH, KAFKAS, Case, Disk
 from .java import JavaProducer
@@ -27,6 +29,9 @@ from .java import JavaProducer
 OVERHEAD_SECONDS = {KAFKA: 4.0, KAFKA_FLUSH: 2.5}
 VLTAVA_OVERHEAD_SECONDS = 1.5
 JAVA_WARM_UP_ROUNDS = 4
+SLOW_WRITE_MICROSECONDS = 2000
+#: Only the blocks that were written take memory. On a small disk, a broker would not buffer appends.
+SLOW_DISK_BYTES = 16 << 30
 FLUSH_EACH_BATCH = (("flush.messages", 1),)
 
 
@@ -108,8 +113,9 @@ class Alternation:
         return lambda: rounds.stream(self.brokers(system, case.disk), case, self.window, self.java)
 
     def mount_slow_disk(self) -> Figures:
-        self.slow_directory = self.resources.enter_context(slow_device.file_system(self.run.directory))
-        return slow_device.measure(self.slow_directory)
+        self.slow_directory = self.resources.enter_context(
+            slow_device.file_system(self.run.directory, SLOW_WRITE_MICROSECONDS, SLOW_DISK_BYTES))
+        return limits.measure_slow_disk(self.slow_directory)
 
     def warm_up_kafka(self, measured: list[Case]) -> None:
         """franz-go stands in for Java's producer, because both are idempotent, and one rate for all rates."""

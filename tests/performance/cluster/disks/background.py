@@ -13,11 +13,12 @@ from pathlib import Path
 from harness import wire
 from harness.processes import wait_for
 
+from ...rig import device
+from ...rig.brokers import Brokers
+from ...rig.results import Figures
 from .. import measurements
-from ..brokers import Brokers
 from ..measurements import Window
-from ..results import Figures
-from . import cases, device, rounds
+from . import cases, rounds
 from .cases import Case
 
 #: The size of the topic that the activity works on, for each measured second.

@@ -3,8 +3,9 @@
 from dataclasses import dataclass, replace
 from enum import Enum
 
+from ...rig.load import Client, Load
+from ...rig.systems import FLUSH, KAFKA
 from .. import loads
-from ..loads import FLUSH, KAFKA, Client, Load
 
 KAFKA_FLUSH, BASELINE = "kafka-flush", "baseline"
 #: In the order of a round.

@@ -8,8 +8,8 @@ from pathlib import Path
 
 from harness.kafka import java_command
 
-from ..client import MAX_BYTES, Client
-from ..loads import Load
+from ...rig.client import MAX_BYTES, Running
+from ...rig.load import Load
 from ..measurements import Window
 
 #: The heap of kafka-producer-perf-test.sh. Nothing is logged, because nothing reads it before the JVM ends.
@@ -21,7 +21,7 @@ class JavaProducer:
         self.process: subprocess.Popen[str] | None = None
 
     @contextmanager
-    def start(self, bootstrap: str, topic: str, load: Load, window: Window) -> Iterator[Client]:
+    def start(self, bootstrap: str, topic: str, load: Load, window: Window) -> Iterator[Running]:
         """One round. A failure ends the JVM, and the next round starts another."""
         if not self.process:
             command = java_command(str(Path(__file__).with_name("ProducerLoad.java")), jvm_options=JVM_OPTIONS)
@@ -32,7 +32,7 @@ class JavaProducer:
         try:
             print(bootstrap, topic, load.record_bytes, window.warm_up_seconds, window.seconds, MAX_BYTES,
                   file=self.process.stdin, flush=True)
-            yield Client(self.process)
+            yield Running(self.process)
         except BaseException:
             self.close()
             raise

@@ -1,17 +1,17 @@
 """One round of a load on one system. Each starts and ends with an idle disk, and deletes its topic."""
 
 import time
-from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from pathlib import Path
 
-from .. import client, measurements
-from ..brokers import Brokers
-from ..loads import Client, Load
+from ...rig import client, device
+from ...rig.brokers import Brokers
+from ...rig.load import Client, Load
+from ...rig.results import Figures
+from .. import measurements
 from ..measurements import Window
-from ..results import Figures
-from . import cases, device, volume
+from . import cases, volume
 from .cases import Case, Disk
 from .java import JavaProducer
 
@@ -20,16 +20,6 @@ WRITE_BEHIND_SECONDS = 1.2
 #: Enough for both journal files to reach their full size.
 PRIMING_BYTES = 160 << 20
 CONSUMERS_BEHIND, SECONDS_BEHIND = 10, 30
-
-
-@contextmanager
-def new_topic(brokers: Brokers, load: Load) -> Iterator[str]:
-    try:
-        with brokers.topic(load) as topic:
-            device.settle(brokers.log_dir)
-            yield topic
-    finally:
-        device.settle(brokers.log_dir)
 
 
 def limits(brokers: Brokers, case: Case) -> AbstractContextManager[None]:
@@ -42,7 +32,7 @@ def limits(brokers: Brokers, case: Case) -> AbstractContextManager[None]:
 def stream(brokers: Brokers, case: Case, window: Window, java: JavaProducer) -> Figures:
     """The writes per byte cover the whole round, with its warm-up and the writeback that it leaves behind."""
     load = case.load
-    with new_topic(brokers, load) as topic:
+    with brokers.topic_on_idle_disk(load) as topic:
         assert all(each.parent == brokers.log_dir for each in brokers.partition_directories(topic)), "on the wrong disk"
         before = device.counters(brokers.log_dir)
         starting = (java.start(brokers.cluster.bootstrap, topic, load, window) if load.client is Client.JAVA
@@ -62,7 +52,7 @@ def stream(brokers: Brokers, case: Case, window: Window, java: JavaProducer) -> 
 def behind(brokers: Brokers, case: Case, window: Window) -> Figures:
     """Consumers read the last 30 seconds of a producer that goes on. The broker decides whether those are cached."""
     load = case.load
-    with new_topic(brokers, load) as topic:
+    with brokers.topic_on_idle_disk(load) as topic:
         records = fill(brokers, topic, SECONDS_BEHIND * load.rate * load.record_bytes)
         with limits(brokers, case):
             return measurements.stream(brokers, topic, load, window, backlog_topic=topic, backlog_records=records,

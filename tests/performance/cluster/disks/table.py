@@ -1,9 +1,9 @@
 """The results of the alternating rounds as Markdown: one table to publish, and one with every figure's range."""
 
+from ...rig.markdown import NOT_WARM, bold, number, spread, table
+from ...rig.results import Results, is_compiling
+from ...rig.systems import FLUSH, KAFKA
 from ..goals import DISK_GOALS, disk_mb_per_second, peak_memory, ratio
-from ..loads import FLUSH, KAFKA
-from ..markdown import NOT_WARM, bold, number, spread, table
-from ..results import Results, is_compiling
 from . import cases, volume
 from .cases import BASELINE, KAFKA_FLUSH, Case, Disk
 

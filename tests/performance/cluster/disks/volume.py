@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 from itertools import product
 from pathlib import Path
 
-from . import device
+from ...rig import device
 
 BYTES_PER_SECOND = 125 << 20
 OPERATIONS_PER_SECOND = 3000

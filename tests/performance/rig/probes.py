@@ -1,4 +1,4 @@
-"""Observes running processes: CPU time, kernel events and profiles."""
+"""Observes running processes: CPU time, memory, kernel events and profiles."""
 
 import os
 import signal
@@ -8,6 +8,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
+
+from harness.kafka import KafkaNode
+from harness.processes import Broker
 
 
 class Thread(NamedTuple):
@@ -40,6 +43,10 @@ def compiler_cpu_seconds(pids: list[int]) -> dict[Thread, float]:
     return {thread: seconds for thread, seconds in thread_cpu_seconds(pids).items() if "CompilerThre" in thread.name}
 
 
+def compiler_seconds(pids: list[int]) -> float:
+    return sum(compiler_cpu_seconds(pids).values())
+
+
 @contextmanager
 def prioritized_compilers(pids: list[int]) -> Iterator[None]:
     """Lets the JIT compilers run ahead of the request threads, if this process may raise priorities."""
@@ -55,6 +62,28 @@ def prioritized_compilers(pids: list[int]) -> Iterator[None]:
         yield
     finally:
         shift(0)
+
+
+def peak_mb(pid: int) -> float:
+    """The peak resident set."""
+    return status_bytes(pid, "VmHWM") / 1e6
+
+
+def anonymous_bytes(pid: int) -> int:
+    """Resident memory without the program's own pages, which are read as code first runs."""
+    return status_bytes(pid, "RssAnon")
+
+
+def status_bytes(pid: int, field: str) -> int:
+    return int(Path(f"/proc/{pid}/status").read_text().partition(f"{field}:")[2].split()[0]) * 1024
+
+
+def memory_bytes(broker: Broker) -> int:
+    """Resident memory for Vltava, and the live heap for Kafka."""
+    if isinstance(broker, KafkaNode):
+        # The histogram follows a full collection and ends with the total size.
+        return int(subprocess.check_output(["jcmd", str(broker.pid), "GC.class_histogram"]).split()[-1])
+    return broker.resident_bytes()
 
 
 def machine_counters(directory: Path) -> dict[str, float]:

@@ -4,7 +4,7 @@ import os
 import time
 from pathlib import Path
 
-from ..results import Figures
+from .results import Figures
 
 IDLE_SECONDS = 0.1
 

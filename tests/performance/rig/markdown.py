@@ -1,8 +1,10 @@
 """Tables and numbers in Markdown."""
 
 import statistics
+import sys
 
 from .results import WARM_COMPILER_PERCENT
+from .systems import KAFKA
 
 NOT_WARM = f"† JIT compilation took {WARM_COMPILER_PERCENT} % or more of Kafka's CPU time"
 
@@ -37,3 +39,18 @@ def number(value: float | None) -> str:
     if value >= 10_000:
         return f"{value / 1000:,.0f}k"
     return f"{value:,.0f}" if value >= 100 else f"{value:.1f}" if value >= 10 else f"{value:.2f}"
+
+
+def print_header(*titles: str) -> None:
+    """Starts a table with a row for each system."""
+    print(f"\n| system | {' | '.join(titles)} |\n|---|{'---|' * len(titles)}", flush=True)
+
+
+def print_row(system: str, *cells: str) -> None:
+    name = "Apache Kafka" if system == KAFKA else f"Vltava, `{system}`"
+    print(f"| {name} | {' | '.join(cells)} |", flush=True)
+
+
+def progress(text: str) -> None:
+    """Standard output has only the Markdown."""
+    print(text, file=sys.stderr, flush=True)

@@ -5,8 +5,7 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from . import loads
-from .loads import Load
+from .load import Client, Load
 from .programs import LOAD_PROGRAM
 from .results import Figures
 
@@ -14,7 +13,7 @@ from .results import Figures
 MAX_BYTES = 4 << 30
 
 
-class Client:
+class Running:
     """A running load program. It ends by itself at its timeout, so no call blocks for longer."""
 
     def __init__(self, process: subprocess.Popen[str]) -> None:
@@ -36,10 +35,10 @@ class Client:
 
 
 @contextmanager
-def start(bootstrap: str, topic: str, load: Load, timeout_seconds: float, **overrides: object) -> Iterator[Client]:
+def start(bootstrap: str, topic: str, load: Load, timeout_seconds: float, **overrides: object) -> Iterator[Running]:
     """`overrides` are fields of `settings` in main.go."""
     settings = {
-        "command": "resend" if load.client is loads.Client.CHEAP else "stream", "connections": load.connections,
+        "command": "resend" if load.client is Client.CHEAP else "stream", "connections": load.connections,
         "brokers": bootstrap, "topic": topic, "partitions": load.partitions, "rate": load.rate,
         "record_bytes": load.record_bytes, "batch_bytes": load.batch_bytes, "lz4": load.lz4, "max_bytes": MAX_BYTES,
         "drain_seconds": 4, "request_timeout_seconds": 120, "timeout_seconds": timeout_seconds, **overrides,
@@ -48,6 +47,6 @@ def start(bootstrap: str, topic: str, load: Load, timeout_seconds: float, **over
     with subprocess.Popen([LOAD_PROGRAM, json.dumps(settings)], stdin=pipe, stdout=pipe, stderr=pipe,
                           text=True) as process:
         try:
-            yield Client(process)
+            yield Running(process)
         finally:
             process.kill()

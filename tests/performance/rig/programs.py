@@ -1,4 +1,4 @@
-"""Builds the load program and the allocation counter and fetches Apache Kafka, into `target/bench-cluster`."""
+"""Runs tools, and builds the Go clients and fetches Apache Kafka into `target/bench-cluster`."""
 
 import os
 import re
@@ -9,18 +9,16 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[3]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "bench-cluster"
 LOAD_PROGRAM = TARGET / "load"
-ALLOCATION_COUNTER = TARGET / "allocation_counter.so"
 
 
 def build_load_program() -> None:
+    build_go_program("load", LOAD_PROGRAM)
+
+
+def build_go_program(package: str, program: Path) -> None:
     TARGET.mkdir(parents=True, exist_ok=True)
-    subprocess.run(["go", "build", "-buildvcs=false", "-o", LOAD_PROGRAM, "./load"], cwd=ROOT / "tests/clients/go",
+    subprocess.run(["go", "build", "-buildvcs=false", "-o", program, f"./{package}"], cwd=ROOT / "tests/clients/go",
                    check=True)
-
-
-def build_allocation_counter() -> None:
-    source = Path(__file__).with_name("allocation_counter.c")
-    subprocess.run(["cc", "-O2", "-Wall", "-shared", "-fPIC", "-o", ALLOCATION_COUNTER, source], check=True)
 
 
 def fetch_kafka() -> str:
@@ -32,3 +30,11 @@ def fetch_kafka() -> str:
                         "dependency:build-classpath", f"-Dmdep.outputFile={class_path}"], stdout=sys.stderr, check=True)
     os.environ["TOOLS_CLASS_PATH"] = str(class_path)
     return str(re.findall(r"kafka_2\.13-([\d.]+)\.jar", class_path.read_text())[0])
+
+
+def run(*command: str | Path) -> str:
+    """Returns the standard output."""
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise RuntimeError(f"{command[0]} failed: {done.stderr.strip()}")
+    return done.stdout.strip()

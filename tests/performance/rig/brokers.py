@@ -1,5 +1,6 @@
 """The brokers of one system, and their topics."""
 
+import math
 import os
 import struct
 import time
@@ -8,11 +9,14 @@ from contextlib import contextmanager, suppress
 from itertools import count
 from pathlib import Path
 
-from harness import wire
+from harness import process_logs, wire
 from harness.kafka import PRODUCTION_JVM, KafkaCluster
-from harness.processes import Cluster, benchmark_settings, wait_for
+from harness.processes import wait_for
 
-from .loads import KAFKA, Load
+from . import device
+from .load import Load
+from .markdown import progress
+from .systems import KAFKA, new_cluster
 
 CREATE_TOPICS, DELETE_TOPICS, ALTER_REPLICA_LOG_DIRS, INCREMENTAL_ALTER_CONFIGS = 19, 20, 34, 44
 TOPIC_RESOURCE, SET = 2, 0
@@ -41,13 +45,10 @@ class Brokers:
         self.deadline = deadline
         self.topic_numbers = count()
         settings = PROMPT_DELETION if deletes_topics else {}
-        self.cluster: Cluster
         if system == KAFKA:
-            self.cluster = KafkaCluster(directory, size, JVM_OPTIONS, log_initial_task_delay_ms="200",
-                                        **AUTOTUNED_SOCKETS, **settings, **benchmark_settings(size))
-        else:
-            self.cluster = Cluster(directory, size, False, None, None, "human", vltava_durability=system, **settings,
-                                   **benchmark_settings(size))
+            settings = settings | AUTOTUNED_SOCKETS | {"log_initial_task_delay_ms": "200"}
+        self.cluster = new_cluster(system, directory, size, settings, JVM_OPTIONS)
+        if system != KAFKA:
             for broker in self.cluster.brokers:
                 for key, value in (overrides or {}).items():
                     if value:
@@ -152,6 +153,16 @@ class Brokers:
             except (AssertionError, OSError, wire.ConnectionClosed) as error:
                 print(f"{self.system}: cannot delete {name}: {error}", flush=True)
 
+    @contextmanager
+    def topic_on_idle_disk(self, load: Load) -> Iterator[str]:
+        """A `topic` for one of several alternating rounds. The disk settles after its creation and its deletion."""
+        try:
+            with self.topic(load) as name:
+                device.settle(self.log_dir)
+                yield name
+        finally:
+            device.settle(self.log_dir)
+
     def change_topic(self, api_key: int, version: int, topic: bytes, validate_only: bytes = b"") -> None:
         assert self.cluster.running(), self.exits()
         timeout = self.timeout(60)
@@ -183,3 +194,20 @@ class Brokers:
 
     def resident_mb(self) -> float:
         return float(sum(broker.resident_bytes() for broker in self.cluster.running()) / 1e6)
+
+
+@contextmanager
+def started(system: str, directory: Path, size: int, overrides: dict[str, str],
+            deletes_topics: bool) -> Iterator[Brokers]:
+    """A failure prints the end of each broker's log."""
+    brokers = Brokers(system, directory / system, math.inf, deletes_topics, size, overrides)
+    try:
+        brokers.start()
+        yield brokers
+    except Exception:
+        for broker in brokers.cluster.brokers:
+            tail = broker.log_text().splitlines()[-process_logs.TAIL_LINES:]
+            progress("\n".join([f"The log of {system}, broker {broker.node_id}:", *tail]))
+        raise
+    finally:
+        brokers.cluster.destroy()

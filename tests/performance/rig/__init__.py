@@ -1,0 +1,1 @@
+"""What the benchmarks share: systems, topics, disks, the load program, probes, options and tables."""
