@@ -124,7 +124,9 @@ def produce_p99_ms(topic: Topic, options: argparse.Namespace) -> float:
 
 
 def latency(options: argparse.Namespace, store: S3Store) -> None:
-    with running(VLTAVA, 1, SETTINGS | store.settings, options.directory) as cluster:
+    # Each round waits until the objects of its topic are gone.
+    deletion = {"vltava.remote.storage.deletion.grace.ms": "200", "vltava.remote.storage.sweep.interval.ms": "500"}
+    with running(VLTAVA, 1, SETTINGS | deletion | store.settings, options.directory) as cluster:
         p99: dict[bool, list[float]] = {False: [], True: []}
         for index, is_tiered in enumerate([False, True] * options.rounds):
             topic = Topic(cluster, f"round-{index}", remote_storage_enable=is_tiered, local_retention_bytes=-2,
