@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 
 use crate::cluster::build_release;
 use crate::{cargo, install, python_module, root, run, target};
@@ -92,14 +92,6 @@ pub fn run_named(arguments: &[String]) -> anyhow::Result<()> {
     run(storage().args(arguments))
 }
 
-/// Runs a benchmark under its former name: `bench-NAME`, `beside-kafka` or `soak`.
-pub fn run_alias(arguments: &[String]) -> anyhow::Result<()> {
-    let task = arguments[0].as_str();
-    let name = task.strip_prefix("bench-").or_else(|| ["beside-kafka", "soak"].contains(&task).then_some(task));
-    let benchmark = name.and_then(find).with_context(|| format!("no task is named {task}; `--help` lists them"))?;
-    benchmark.run(&arguments[1..])
-}
-
 fn find(name: &str) -> Option<&'static Benchmark> {
     BENCHMARKS.iter().find(|benchmark| benchmark.name == name)
 }
@@ -165,6 +157,5 @@ mod tests {
     fn a_mistyped_name_is_an_error() {
         let error = run_named(&["clustr".to_owned()]).unwrap_err().to_string();
         assert!(error.starts_with("no benchmark is named clustr\nBenchmarks:\n  accounting"), "{error}");
-        assert!(run_alias(&["storage".to_owned()]).is_err());
     }
 }

@@ -134,9 +134,6 @@ enum Task {
     Kubectl,
     /// Start the README's cluster, produce and consume as its quick start does, and stop it; then run the failover demo.
     Smoke,
-    /// The former names of benchmarks, such as `bench-cluster`.
-    #[command(external_subcommand)]
-    Alias(Vec<String>),
 }
 
 fn main() -> ExitCode {
@@ -160,7 +157,6 @@ fn main() -> ExitCode {
         Task::Compatibility => compatibility::check(),
         Task::RollingUpgrade { old } => upgrade::roll(old),
         Task::Bench { arguments } => bench::run_named(&arguments),
-        Task::Alias(arguments) => bench::run_alias(&arguments),
         Task::Release { no_images } => {
             cluster::build_dist().and_then(|binary| release::build(&binary, !no_images)).map(drop)
         }
