@@ -1,7 +1,7 @@
 """Makes inputs for the fuzzers from what brokers have on disk and from recorded frames:
 `python fuzz/make_seeds.py <data directory of a broker>`.
 
-`record_frames.py` fills `corpus/request_frames` first. Names say where an input comes from, so that making them again
+Add the frames of `record_frames.py` to `request_frames` first. Names say where an input comes from, so that making them again
 changes nothing that is still true.
 """
 
@@ -10,7 +10,8 @@ import sys
 from hashlib import sha1
 from pathlib import Path
 
-CORPUS = Path(__file__).resolve().parent / "corpus"
+import corpora
+
 MAX_BYTES = 2048
 #: Key: kind of step of the group coordinator's target, least version, first flexible version.
 GROUP_REQUESTS = {11: (0, 0, 6), 14: (2, 0, 4), 12: (3, 0, 4), 13: (4, 0, 4), 8: (5, 2, 8), 9: (6, 1, 6), 47: (7, 0, 99)}
@@ -18,9 +19,7 @@ SEGMENT_FILES = {".log": 0, ".index": 2, ".timeindex": 3, ".snapshot": 4}
 
 
 def keep(target: str, origin: str, data: bytes) -> None:
-    directory = CORPUS / target
-    directory.mkdir(parents=True, exist_ok=True)
-    (directory / f"{origin}-{sha1(data).hexdigest()[:8]}").write_bytes(data)
+    corpora.add(target, {f"{origin}-{sha1(data).hexdigest()[:8]}": data})
 
 
 def chunk(data: bytes) -> bytes:
@@ -140,8 +139,9 @@ def from_groups(data: Path) -> None:
             for batch in batches(file.read_bytes(), 8 * MAX_BYTES):
                 stored += records(batch)
     by_client: dict[str, list[bytes]] = {}
-    for file in sorted((CORPUS / "request_frames").iterdir()):
-        by_client.setdefault(file.name.split("-api")[0], []).append(file.read_bytes())
+    for name, frame in corpora.read("request_frames").items():
+        if "-api" in name:
+            by_client.setdefault(name.split("-api")[0], []).append(frame)
     some = b"".join(chunk(key) + (b"\x01" + chunk(value) if value is not None else b"\x00") for key, value in stored[:8])
     keep("group_coordinator", "records", bytes([len(stored[:8])]) + some)
     for client, frames in by_client.items():
@@ -153,16 +153,17 @@ def from_groups(data: Path) -> None:
 
 def from_produce_requests() -> None:
     """Batches of every codec, as clients compress them."""
-    for file in sorted((CORPUS / "request_frames").glob("*-api0-*")):
-        frame = file.read_bytes()
+    for name, frame in corpora.read("request_frames").items():
+        if "-api0-" not in name:
+            continue
         # The magic of a batch, behind base offset, length and leader epoch, where the length fits what is there.
         for at in range(8, len(frame) - 61):
             length = struct.unpack_from(">i", frame, at + 8)[0]
             if frame[at:at + 8] == bytes(8) and frame[at + 16] == 2 and 49 <= length <= len(frame) - at - 12:
                 codec = struct.unpack_from(">h", frame, at + 21)[0] & 7
                 batch = frame[at:at + 12 + length]
-                keep("record_batches", f"{file.name.split('-api')[0]}-codec{codec}", b"\x00\x00" + batch)
-                keep("record_batches", f"{file.name.split('-api')[0]}-mended{codec}", b"\x01\x20" + batch)
+                keep("record_batches", f"{name.split('-api')[0]}-codec{codec}", b"\x00\x00" + batch)
+                keep("record_batches", f"{name.split('-api')[0]}-mended{codec}", b"\x01\x20" + batch)
 
 
 def of_the_controller() -> None:
@@ -228,8 +229,8 @@ def main() -> None:
             from_partition(directory)
     from_groups(data)
     from_produce_requests()
-    for target in sorted(CORPUS.iterdir()):
-        print(f"{target.name}: {sum(1 for _ in target.iterdir())} inputs")
+    for target in sorted(corpora.CORPUS.iterdir()):
+        print(f"{target.stem}: {len(corpora.read(target.stem))} inputs")
 
 
 if __name__ == "__main__":

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 
-use crate::{root, run, target};
+use crate::{empty_directory, root, run, target};
 
 /// More memory than any input within the length limit should need, but not enough to starve the machine.
 const LIMITS: &[&str] = &["-rss_limit_mb=2048", "-malloc_limit_mb=512", "-timeout=30", "-max_len=16384"];
@@ -28,13 +28,15 @@ pub fn fuzz(names: &[String], minutes: u64) -> anyhow::Result<()> {
     }
     let seconds = minutes * 60;
     for name in if names.is_empty() { &known } else { names } {
+        let corpus = empty_directory(target().join("fuzz-corpus").join(name))?;
+        run(Command::new("python3").arg(root().join("fuzz/corpora.py")).arg(name).arg("--unpack").arg(&corpus))?;
         // New inputs go to a separate directory, to keep the corpus small.
         let found = target().join("fuzz-found").join(name);
         std::fs::create_dir_all(&found)?;
         let mut command = Command::new("cargo");
         command.args(["+nightly", "fuzz", "run", "--fuzz-dir", "fuzz", "--features", "fuzzer", "--target-dir"]);
         command.arg(target().join("fuzz"));
-        command.arg(name).arg(&found).arg(format!("fuzz/corpus/{name}"));
+        command.arg(name).arg(&found).arg(&corpus);
         command.arg("--").args(LIMITS).arg(format!("-max_total_time={seconds}"));
         // Instrumented code takes long to optimise and to link.
         command.env("CARGO_PROFILE_RELEASE_OPT_LEVEL", "1").env("CARGO_PROFILE_RELEASE_LTO", "off");
