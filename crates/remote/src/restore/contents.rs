@@ -22,6 +22,13 @@ use crate::uploader::Upload;
 /// Stands in a [`RestoreSource`] for a topic that was not tiered.
 pub const UNTIERED: Generation = Generation(u64::MAX);
 
+pub struct SourcePartition<'a> {
+    pub topic: RestoreSource,
+    pub name: &'a PartitionName,
+    /// The partition's entry in a backup point, if one is restored.
+    pub entry: Option<&'a Entry>,
+}
+
 pub struct Piece {
     pub offsets: Range<Offset>,
     pub keys: SegmentKeys,
@@ -32,13 +39,13 @@ pub struct Piece {
 /// The pieces that hold `offsets`, oldest first. The source may still be running, so later leaders' uploads are ignored.
 pub async fn pieces(
     store: &dyn Store,
-    (source, name, entry): (RestoreSource, &PartitionName, Option<&Entry>),
+    SourcePartition { topic, name, entry }: SourcePartition<'_>,
     offsets: Range<Offset>,
     leader_epoch: LeaderEpoch,
 ) -> Result<Vec<Piece>, StoreError> {
     let (tiered_end, mut pieces) = (entry.map_or(offsets.end, |entry| Offset(entry.tiered_end)), vec![]);
     if offsets.start < tiered_end {
-        let directory = layout::partition_directory(source.store_id, name, source.generation);
+        let directory = layout::partition_directory(topic.store_id, name, topic.generation);
         let mut stored = selection::complete(&notice::list_own(store, &directory).await?);
         stored.retain(|id| id.leader_epoch < leader_epoch);
         pieces.extend(selection::choose(stored, offsets.start, tiered_end).into_iter().map(|id| Piece {
@@ -50,7 +57,7 @@ pub async fn pieces(
     let Some(entry) = entry else { return Ok(pieces) };
     pieces.extend(entry.segments.iter().filter(|it| offsets.start.0 < it.end).map(|it| Piece {
         offsets: Offset(it.base).max(tiered_end)..Offset(it.end),
-        keys: entry.keys(source.store_id, it),
+        keys: entry.keys(topic.store_id, it),
         is_of_backup: true,
     }));
     Ok(pieces)

@@ -1,4 +1,7 @@
 //! Copies the segments of the partitions that this broker leads and restores.
+//!
+//! A tiered partition gets each segment as an upload to its remote log. The end of that log is the progress, so a new
+//! attempt or a new leader continues there. A partition that is not tiered is left to [`refill`].
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -7,12 +10,13 @@ use std::time::Duration;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use tokio::time::sleep;
+use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::remote::{RemoteChange, RemoteLeader};
 use vltava_metadata::remote::{BackupSource, Generation, Restore, RestoreSource, RestoreState};
-use vltava_storage::PartitionName;
-use vltava_types::{ErrorCode, LeaderEpoch, Offset, TopicPartition};
+use vltava_storage::{AbortedTransaction, PartitionName};
+use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, Offset, TopicPartition};
 
-use super::contents::{self, Piece};
+use super::contents::{self, Piece, SourcePartition};
 use super::error::{Damage, RestoreError};
 use super::refill;
 use crate::backup::point::{self, Entry};
@@ -24,6 +28,8 @@ use crate::uploader::{Outcome, Uploader};
 use crate::{catalog, download, layout};
 
 const CONCURRENT_PARTITIONS: usize = 8;
+
+/// The wait after an attempt that did not succeed, and the longest wait between two searches for new restores.
 const PAUSE: Duration = Duration::from_secs(1);
 
 struct Copier<'a> {
@@ -36,14 +42,16 @@ struct Copier<'a> {
 /// What is left of a partition's restore in one leader epoch.
 pub(super) struct Task {
     pub name: PartitionName,
-    /// Differs if the topic is restored under another name.
+    /// Differs from `name` if the topic is restored under another name.
     source_name: PartitionName,
     pub partition: TopicPartition,
     pub leader_epoch: LeaderEpoch,
     /// `None` unless the new topic is tiered.
     generation: Option<Generation>,
     source: RestoreSource,
+    /// `None` if the source is a remote log, and not a backup point.
     backup: Option<BackupSource>,
+    /// The first offset that is not copied yet.
     next_offset: Offset,
     pub end_offset: Offset,
     pub skips_damaged: bool,
@@ -51,50 +59,35 @@ pub(super) struct Task {
 
 pub async fn run(node: &Node, store: &dyn Store, uploader: &Uploader<'_>, points: &point::Cache) {
     let copier = Copier { node, store, uploader, points };
-    let (mut copies, mut copying) = (FuturesUnordered::new(), BTreeSet::new());
+    let mut attempts = FuturesUnordered::new();
+    let mut running = BTreeSet::new();
     loop {
-        for task in tasks(node, &copying) {
-            copying.insert(task.partition);
-            copies.push(copier.attempt(task).boxed());
+        for task in tasks_to_start(node, &running) {
+            running.insert(task.partition);
+            attempts.push(copier.attempt(task).boxed());
         }
         tokio::select! {
             biased;
-            Some(id) = copies.next() => {
-                copying.remove(&id);
+            Some(partition) = attempts.next() => {
+                running.remove(&partition);
             }
             () = sleep(PAUSE.min(node.task_interval())) => {}
         }
     }
 }
 
-fn tasks(node: &Node, copying: &BTreeSet<TopicPartition>) -> Vec<Task> {
+fn tasks_to_start(node: &Node, running: &BTreeSet<TopicPartition>) -> Vec<Task> {
     let image = node.image();
-    let tasks = image.remote.restores.iter().filter_map(|(id, restore)| {
-        let Restore { source, start_offset, end_offset, state: RestoreState::Copying { skips_damaged } } = *restore
-        else {
-            return None;
-        };
-        let state = image.partition(id.topic_id, id.partition)?;
-        (state.leader == Some(node.config.node_id) && !copying.contains(id) && node.store_id().is_some()).then(|| {
-            let name = PartitionName { topic: image.topics[&id.topic_id].name.clone(), partition: id.partition };
-            Task {
-                source_name: name.clone(),
-                name,
-                partition: *id,
-                leader_epoch: state.leader_epoch,
-                generation: image.remote.topics.get(&id.topic_id).copied(),
-                source,
-                backup: image.remote.backup_sources.get(&id.topic_id).copied(),
-                next_offset: image.remote.logs.get(id).map_or(start_offset, |log| log.end_offset()),
-                end_offset,
-                skips_damaged,
-            }
-        })
-    });
-    tasks.take(CONCURRENT_PARTITIONS - copying.len()).collect()
+    if node.store_id().is_none() {
+        return vec![];
+    }
+    let waiting = image.remote.restores.iter().filter(|(partition, _)| !running.contains(partition));
+    let tasks = waiting.filter_map(|(partition, restore)| Task::new(&image, node.config.node_id, *partition, restore));
+    tasks.take(CONCURRENT_PARTITIONS - running.len()).collect()
 }
 
 impl Copier<'_> {
+    /// Tries the task once, reports its problem, and returns its partition.
     async fn attempt(&self, mut task: Task) -> TopicPartition {
         let result = self.restore(&mut task).await;
         let problem = result.as_ref().err().map(|error| format!("cannot restore {}: {error}", task.name));
@@ -106,32 +99,39 @@ impl Copier<'_> {
     }
 
     async fn restore(&self, task: &mut Task) -> Result<Outcome, RestoreError> {
-        let mut entry = None;
-        if let Some(BackupSource { store_id, time, topic_id }) = task.backup {
-            let saved = self.points.load(self.store, store_id, time).await?;
-            let id = topic_id.to_string();
-            let (name, _) =
-                saved.head.topics.iter().find(|(_, it)| it.id == id).ok_or(RestoreError::TopicNotInBackup)?;
-            task.source_name.topic.clone_from(name);
-            // A plan that ends beyond the point has chosen the later tiered segments instead.
-            let is_planned =
-                |it: &&Entry| task.source.generation == contents::UNTIERED || task.end_offset.0 <= it.restored_end();
-            entry = saved.entry(TopicPartition { topic_id, ..task.partition }).filter(is_planned).cloned();
-        }
-        let (source, offsets) = ((task.source, &task.source_name, entry.as_ref()), task.next_offset..task.end_offset);
+        let entry = self.load_backup_entry(task).await?;
+        let source = SourcePartition { topic: task.source, name: &task.source_name, entry: entry.as_ref() };
+        let offsets = task.next_offset..task.end_offset;
         let pieces = contents::pieces(self.store, source, offsets, task.leader_epoch).await?;
-        match (task.generation, &entry) {
-            (Some(generation), _) => {
-                let leader = RemoteLeader { partition: task.partition, generation, leader_epoch: task.leader_epoch };
-                self.copy(task, leader, entry.as_ref(), pieces).await
-            }
-            (None, Some(entry)) => refill::run((self.node, self.store, self.uploader), task, entry, &pieces)
-                .await
-                .map(|()| Outcome::Recorded),
-            (None, None) => Err(RestoreError::NotTiered),
+        if let Some(generation) = task.generation {
+            let leader = RemoteLeader { partition: task.partition, generation, leader_epoch: task.leader_epoch };
+            return self.copy(task, leader, entry.as_ref(), pieces).await;
         }
+        let entry = entry.ok_or(RestoreError::NotTiered)?;
+        refill::run(self.node, self.store, self.uploader, task, &entry, &pieces).await?;
+        Ok(Outcome::Recorded)
     }
 
+    /// The partition's entry in the backup point, if the restore uses it. Also sets the task's `source_name`.
+    async fn load_backup_entry(&self, task: &mut Task) -> Result<Option<Entry>, RestoreError> {
+        let Some(BackupSource { store_id, time, topic_id }) = task.backup else { return Ok(None) };
+        let point = self.points.load(self.store, store_id, time).await?;
+        let id = topic_id.to_string();
+        let Some((name, _)) = point.head.topics.iter().find(|(_, topic)| topic.id == id) else {
+            return Err(RestoreError::TopicNotInBackup);
+        };
+        task.source_name.topic.clone_from(name);
+        let Some(entry) = point.entry(TopicPartition { topic_id, ..task.partition }) else { return Ok(None) };
+        // A plan that ends beyond the point has chosen the later tiered segments instead.
+        if task.source.generation != contents::UNTIERED && entry.restored_end() < task.end_offset.0 {
+            return Ok(None);
+        }
+        Ok(Some(entry.clone()))
+    }
+
+    /// Uploads the pieces to the remote log, and ends the restore.
+    ///
+    /// A failed call to the store is an error, so that it is retried. An object that is missing or corrupt is damage.
     async fn copy(
         &self,
         task: &mut Task,
@@ -146,12 +146,12 @@ impl Copier<'_> {
                 Err(error @ StoreError::Failed(_)) => return Err(error.into()),
                 // Without every manifest, the backup's pieces could reveal aborted records.
                 Err(_) if task.skips_damaged => pieces.retain(|piece| !piece.is_of_backup),
-                Err(error) => return self.end(task, leader, Some(Damage::Object(error))).await,
+                Err(error) => return self.on_damage(task, leader, Damage::Object(error)).await,
             }
         }
         for Piece { offsets, keys, is_of_backup } in pieces {
             if let Some(gap) = task.gap(task.next_offset..offsets.start) {
-                return self.end(task, leader, Some(gap)).await;
+                return self.on_damage(task, leader, gap).await;
             }
             let (mut upload, _memory) = match download::segment(self.store, self.uploader, &keys).await {
                 Ok(downloaded) => downloaded,
@@ -160,13 +160,12 @@ impl Copier<'_> {
                     tracing::warn!(partition = %task.name, %error, "the restore skips a segment");
                     continue;
                 }
-                Err(error) => return self.end(task, leader, Some(Damage::Object(error))).await,
+                Err(error) => return self.on_damage(task, leader, Damage::Object(error)).await,
             };
             // The log may start within its first segment.
             upload.manifest.base_offset = offsets.start.max(task.next_offset).0;
             if is_of_backup {
-                let overlapping =
-                    aborted.iter().filter(|it| it.first_offset < offsets.end && offsets.start <= it.last_offset);
+                let overlapping = aborted.iter().filter(|transaction| overlaps(transaction, &offsets));
                 upload.manifest.aborted = overlapping.copied().map(Into::into).collect();
             }
             if self.uploader.publish(&task.name, leader, upload).await? == Outcome::Skipped {
@@ -175,43 +174,50 @@ impl Copier<'_> {
             self.node.problems.clear(Job::Restore(task.partition));
             task.next_offset = offsets.end;
         }
-        if let Some(closing) =
-            entry.and_then(contents::closing).filter(|it| it.manifest.base_offset == task.next_offset.0)
+        // One more segment aborts the transactions that were open at the backup point.
+        if let Some(closing) = entry.and_then(contents::closing)
+            && closing.manifest.base_offset == task.next_offset.0
         {
             task.next_offset = closing.manifest.end_offset();
             if self.uploader.publish(&task.name, leader, closing).await? == Outcome::Skipped {
                 return Ok(Outcome::Skipped);
             }
         }
-        self.end(task, leader, task.gap(task.next_offset..task.end_offset)).await
+        if let Some(gap) = task.gap(task.next_offset..task.end_offset) {
+            return self.on_damage(task, leader, gap).await;
+        }
+        tracing::info!(partition = %task.name, end_offset = %task.next_offset, "finishing the restore");
+        self.record_end(leader, None).await
     }
 
-    async fn end(
-        &self,
-        task: &Task,
-        leader: RemoteLeader,
-        mut damage: Option<Damage>,
-    ) -> Result<Outcome, RestoreError> {
+    /// Stops the restore, unless the source has only deleted records from before the first one that is copied.
+    async fn on_damage(&self, task: &Task, leader: RemoteLeader, damage: Damage) -> Result<Outcome, RestoreError> {
+        if task.backup.is_some() {
+            return self.stop(task, leader, damage).await;
+        }
         // A running source may have deleted its first records since the plan.
-        if damage.is_some()
-            && task.backup.is_none()
-            && let start_offset = self.source_start(task).await?.min(task.end_offset)
-            && task.next_offset < start_offset
-        {
-            let log = self.node.image().remote.logs.get(&task.partition).cloned();
-            if log.is_some_and(|log| log.start_offset() == task.next_offset) {
-                let change = RemoteChange::Trim { leader, start_offset };
-                return self.node.change(change).await.map(|()| Outcome::Recorded).map_err(RestoreError::Controller);
-            }
-            // The copied records are now the only ones, so the operator decides about the gap after them.
-            let (first, last) = (task.next_offset, start_offset.plus(-1));
-            damage = Some(Damage::DeletedAtSource { first, last });
+        let start_offset = self.source_start_offset(task).await?.min(task.end_offset);
+        if start_offset <= task.next_offset {
+            return self.stop(task, leader, damage).await;
         }
-        let damage = damage.map(|damage| damage.to_string());
-        match &damage {
-            Some(error) => tracing::error!(partition = %task.name, error, "stopping the restore"),
-            None => tracing::info!(partition = %task.name, end_offset = %task.next_offset, "finishing the restore"),
+        let own_start_offset = self.node.image().remote.logs.get(&task.partition).map(|log| log.start_offset());
+        if own_start_offset == Some(task.next_offset) {
+            // Nothing is copied yet, so the next attempt can begin where the source does.
+            self.node.change(RemoteChange::Trim { leader, start_offset }).await.map_err(RestoreError::Controller)?;
+            return Ok(Outcome::Recorded);
         }
+        // The copied records are now the only ones, so the operator decides about the gap after them.
+        let deleted = Damage::DeletedAtSource { first: task.next_offset, last: start_offset.plus(-1) };
+        self.stop(task, leader, deleted).await
+    }
+
+    async fn stop(&self, task: &Task, leader: RemoteLeader, damage: Damage) -> Result<Outcome, RestoreError> {
+        let error = damage.to_string();
+        tracing::error!(partition = %task.name, error, "stopping the restore");
+        self.record_end(leader, Some(error)).await
+    }
+
+    async fn record_end(&self, leader: RemoteLeader, damage: Option<String>) -> Result<Outcome, RestoreError> {
         match self.node.change(RemoteChange::EndRestore { leader, damage }).await {
             Ok(()) => Ok(Outcome::Recorded),
             Err(error) if error.code == ErrorCode::NotLeaderOrFollower => Ok(Outcome::Skipped),
@@ -219,25 +225,54 @@ impl Copier<'_> {
         }
     }
 
-    async fn source_start(&self, task: &Task) -> Result<Offset, RestoreError> {
-        let id = task.partition;
-        let topic_directory = &layout::topic_directory(task.source.store_id, &task.name.topic, task.source.generation);
-        let document = match catalog::read::<TopicDocument>(self.store, topic_directory).await {
+    /// The partition's start offset in the source's catalog, or 0 if the catalog does not have it.
+    async fn source_start_offset(&self, task: &Task) -> Result<Offset, RestoreError> {
+        let directory = layout::topic_directory(task.source.store_id, &task.name.topic, task.source.generation);
+        let document = match catalog::read::<TopicDocument>(self.store, &directory).await {
+            Ok(Some(document)) => document,
             Err(error @ StoreError::Failed(_)) => return Err(error.into()),
-            read => read.ok().flatten(),
+            Ok(None) | Err(_) => return Ok(Offset(0)),
         };
-        let start = document.and_then(|it| *it.start_offsets.get(usize::try_from(id.partition.0).ok()?)?);
-        Ok(Offset(start.unwrap_or(0)))
+        let Ok(index) = usize::try_from(task.partition.partition.0) else { return Ok(Offset(0)) };
+        let start_offset = document.start_offsets.get(index).copied().flatten();
+        Ok(Offset(start_offset.unwrap_or(0)))
     }
 }
 
 impl Task {
-    /// The reason to stop, if no segment has these offsets.
-    pub fn gap(&self, offsets: Range<Offset>) -> Option<Damage> {
-        (!offsets.is_empty() && !self.skips_damaged).then(|| {
-            let directory =
-                layout::partition_directory(self.source.store_id, &self.source_name, self.source.generation);
-            Damage::Gap { first: offsets.start, last: offsets.end.plus(-1), directory }
+    /// `None` unless the restore is copying and `broker_id` leads the partition.
+    fn new(image: &ClusterImage, broker_id: BrokerId, partition: TopicPartition, restore: &Restore) -> Option<Self> {
+        let RestoreState::Copying { skips_damaged } = restore.state else { return None };
+        let topic_id = partition.topic_id;
+        let state = image.partition(topic_id, partition.partition)?;
+        if state.leader != Some(broker_id) {
+            return None;
+        }
+        let name = PartitionName { topic: image.topics[&topic_id].name.clone(), partition: partition.partition };
+        Some(Self {
+            source_name: name.clone(),
+            name,
+            partition,
+            leader_epoch: state.leader_epoch,
+            generation: image.remote.topics.get(&topic_id).copied(),
+            source: restore.source,
+            backup: image.remote.backup_sources.get(&topic_id).copied(),
+            next_offset: image.remote.logs.get(&partition).map_or(restore.start_offset, |log| log.end_offset()),
+            end_offset: restore.end_offset,
+            skips_damaged,
         })
     }
+
+    /// The reason to stop, if no segment has these offsets.
+    pub fn gap(&self, offsets: Range<Offset>) -> Option<Damage> {
+        if offsets.is_empty() || self.skips_damaged {
+            return None;
+        }
+        let directory = layout::partition_directory(self.source.store_id, &self.source_name, self.source.generation);
+        Some(Damage::Gap { first: offsets.start, last: offsets.end.plus(-1), directory })
+    }
+}
+
+fn overlaps(transaction: &AbortedTransaction, offsets: &Range<Offset>) -> bool {
+    transaction.first_offset < offsets.end && offsets.start <= transaction.last_offset
 }

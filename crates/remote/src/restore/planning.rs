@@ -26,7 +26,7 @@ use crate::{catalog, document};
 const PRODUCER_ID_MARGIN: i64 = 1 << 32;
 
 /// What the source holds of a partition.
-pub(super) struct Survey {
+pub(super) struct PartitionSurvey {
     pub report: PartitionReport,
     pub leader_epoch: i32,
     /// The largest timestamp of the first segment, or -1.
@@ -86,7 +86,7 @@ impl Restorer<'_> {
         &self,
         source: RestoreSource,
         topic: &str,
-    ) -> Result<Option<(TopicDocument, Vec<Survey>)>, StoreError> {
+    ) -> Result<Option<(TopicDocument, Vec<PartitionSurvey>)>, StoreError> {
         let directory = layout::topic_directory(source.store_id, topic, source.generation);
         let document = catalog::read::<TopicDocument>(self.store, &directory).await?.filter(|it| it.name == topic);
         let Some(document) = document else { return Ok(None) };
@@ -101,7 +101,7 @@ impl Restorer<'_> {
         source: RestoreSource,
         backup: Option<BackupSource>,
         document: &TopicDocument,
-        surveys: Vec<Survey>,
+        surveys: Vec<PartitionSurvey>,
         options: Options,
     ) -> Result<Plan, Failure> {
         let configs = configs(document, &defaults(self.node, &self.node.image()), options.configs);
@@ -148,7 +148,7 @@ impl Restorer<'_> {
         topic_directory: &str,
         document: &TopicDocument,
         index: usize,
-    ) -> Result<Survey, StoreError> {
+    ) -> Result<PartitionSurvey, StoreError> {
         let directory = format!("{topic_directory}/{index}");
         let stored = selection::complete(&notice::list_own(self.store, &directory).await?);
         let leader_epoch = stored.iter().map(|id| id.leader_epoch.0).max().unwrap_or(0);
@@ -170,7 +170,7 @@ impl Restorer<'_> {
             missing: numbers(&gaps(start..end, chosen.into_iter())),
             state: State::Planned,
         };
-        Ok(Survey { report, leader_epoch, first_timestamp })
+        Ok(PartitionSurvey { report, leader_epoch, first_timestamp })
     }
 
     /// -1 for a damaged manifest, which the copy reports.
@@ -181,7 +181,7 @@ impl Restorer<'_> {
         }
     }
 
-    fn retention_warning(&self, configs: &BTreeMap<String, String>, surveys: &[Survey]) -> Option<String> {
+    fn retention_warning(&self, configs: &BTreeMap<String, String>, surveys: &[PartitionSurvey]) -> Option<String> {
         let config = self.node.config.with_image(&self.node.image()).topic_with(configs);
         let retention_ms = Some(config.retention_ms).filter(|ms| config.is_deleted && *ms >= 0)?;
         surveys.iter().any(|it| (0..clock::now().0 - retention_ms).contains(&it.first_timestamp)).then(|| {

@@ -15,7 +15,7 @@ use vltava_storage::PartitionName;
 use vltava_types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 
 use super::contents::{self, UNTIERED};
-use super::planning::Survey;
+use super::planning::PartitionSurvey;
 use super::{CONCURRENT_REQUESTS, Restorer};
 use crate::backup::point::{self, Entry, Saved, UNSAVED};
 use crate::store::StoreError;
@@ -156,13 +156,14 @@ impl Restorer<'_> {
                 let name = PartitionName { topic: name.to_owned(), partition: PartitionIndex(index) };
                 surveys.push(self.survey_entry(source, name, entry).boxed());
             }
-            let mut surveys: Vec<Survey> = stream::iter(surveys).buffered(CONCURRENT_REQUESTS).try_collect().await?;
+            let mut surveys: Vec<PartitionSurvey> =
+                stream::iter(surveys).buffered(CONCURRENT_REQUESTS).try_collect().await?;
             let mut document = topic.document.clone();
             if is_newest
                 && generation.is_some()
                 && let Some((newer, tiered)) = self.survey_tiered(source, name).await?
             {
-                let ends = |surveys: &[Survey]| Vec::from_iter(surveys.iter().map(|it| it.report.end_offset));
+                let ends = |surveys: &[PartitionSurvey]| Vec::from_iter(surveys.iter().map(|it| it.report.end_offset));
                 let saved_ends = ends(&surveys);
                 (document, surveys) = (newer, newest(surveys, tiered));
                 let is_untiered =
@@ -209,9 +210,10 @@ impl Restorer<'_> {
         source: RestoreSource,
         name: PartitionName,
         entry: &Entry,
-    ) -> Result<Survey, StoreError> {
+    ) -> Result<PartitionSurvey, StoreError> {
         let offsets = Offset(entry.start_offset)..Offset(entry.end_offset);
-        let pieces = contents::pieces(self.store, (source, &name, Some(entry)), offsets, LeaderEpoch(i32::MAX)).await?;
+        let partition = contents::SourcePartition { topic: source, name: &name, entry: Some(entry) };
+        let pieces = contents::pieces(self.store, partition, offsets, LeaderEpoch(i32::MAX)).await?;
         let (mut next, mut missing) = (entry.start_offset, vec![]);
         let ranges = pieces.iter().map(|piece| (piece.offsets.start.0, piece.offsets.end.0));
         for (base, end) in ranges.chain([(entry.tiered_end, entry.tiered_end)]) {
@@ -238,12 +240,12 @@ impl Restorer<'_> {
             missing,
             state: State::Planned,
         };
-        Ok(Survey { report, leader_epoch: entry.last_epoch, first_timestamp })
+        Ok(PartitionSurvey { report, leader_epoch: entry.last_epoch, first_timestamp })
     }
 }
 
 /// For each partition, the survey that reaches further. Partitions may have been added after the point.
-fn newest(saved: Vec<Survey>, tiered: Vec<Survey>) -> Vec<Survey> {
+fn newest(saved: Vec<PartitionSurvey>, tiered: Vec<PartitionSurvey>) -> Vec<PartitionSurvey> {
     let (mut saved, mut tiered) = (saved.into_iter(), tiered.into_iter());
     let next = || [tiered.next(), saved.next()].into_iter().flatten().max_by_key(|it| it.report.end_offset);
     std::iter::from_fn(next).collect()

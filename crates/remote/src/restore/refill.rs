@@ -52,7 +52,9 @@ pub fn problem(node: &Node) -> Option<String> {
 }
 
 pub(super) async fn run(
-    (node, store, uploader): (&Node, &dyn Store, &Uploader<'_>),
+    node: &Node,
+    store: &dyn Store,
+    uploader: &Uploader<'_>,
     task: &Task,
     entry: &Entry,
     pieces: &[Piece],
