@@ -22,9 +22,14 @@ pub struct FlushGroup {
 }
 
 impl FlushGroup {
-    /// Empties the group. Call it before a wait.
+    /// Marks the partitions dirty, with one call for each disk, and empties the group. Call it before a wait.
     pub fn request_flushes(&mut self) {
-        *self = Self::default();
+        while let Some(disk) = self.partitions.first().map(|(disk, _)| Arc::clone(disk)) {
+            let on_disk = self.partitions.iter().filter(|(other, _)| Arc::ptr_eq(&disk, other));
+            disk.flusher.mark_all_dirty(on_disk.map(|(_, partition)| Arc::clone(partition) as Arc<dyn Flushable>));
+            self.partitions.retain(|(other, _)| !Arc::ptr_eq(&disk, other));
+        }
+        self.bytes = 0;
     }
 
     /// Call it before the next append, whose partition may be locked over a disk that hangs.
@@ -45,10 +50,6 @@ impl FlushGroup {
 
 impl Drop for FlushGroup {
     fn drop(&mut self) {
-        while let Some(disk) = self.partitions.first().map(|(disk, _)| Arc::clone(disk)) {
-            let on_disk = self.partitions.iter().filter(|(other, _)| Arc::ptr_eq(&disk, other));
-            disk.flusher.mark_all_dirty(on_disk.map(|(_, partition)| Arc::clone(partition) as Arc<dyn Flushable>));
-            self.partitions.retain(|(other, _)| !Arc::ptr_eq(&disk, other));
-        }
+        self.request_flushes();
     }
 }

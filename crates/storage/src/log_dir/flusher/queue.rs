@@ -52,7 +52,7 @@ impl SyncQueue {
     }
 
     /// If the log `is_left_to_commit`, so is a later request that may use the journal. Otherwise it would keep the commit
-    /// from taking the log.
+    /// from taking the log, because a commit skips queued logs. A flush leaves a log to a commit if it chooses the journal.
     pub fn finish(&mut self, log: &Arc<dyn Flushable>, is_left_to_commit: bool) {
         let address = address_of(log);
         if is_left_to_commit && self.requests.get(&address).is_some_and(|request| request.may_use_journal) {
