@@ -1,9 +1,9 @@
 //! Deprecated names from earlier releases.
 
-use vltava_types::BrokerId;
+use vltava_types::{BrokerId, TopicPartition};
 
-use crate::PartitionImage;
 use crate::controller::{Controller, Heartbeat};
+use crate::{ClusterImage, Endpoint, PartitionImage};
 
 impl Controller {
     #[deprecated(since = "0.1.2", note = "renamed to `compensate_for_pause`")]
@@ -39,5 +39,15 @@ impl PartitionImage {
     #[must_use]
     pub fn leaving_replicas(&self) -> &[BrokerId] {
         self.removable_replicas()
+    }
+}
+
+impl ClusterImage {
+    /// A partition's leader and its client endpoint on this listener.
+    #[deprecated(since = "0.1.6", note = "use `partition` and `endpoint`")]
+    #[must_use]
+    pub fn leader_endpoint(&self, partition: TopicPartition, listener_name: &str) -> Option<(BrokerId, &Endpoint)> {
+        let leader = self.partition(partition.topic_id, partition.partition)?.leader?;
+        Some((leader, self.endpoint(leader, listener_name)?))
     }
 }

@@ -346,13 +346,6 @@ impl ClusterImage {
         self.brokers.get(&broker_id).filter(|broker| !broker.fenced)?.listeners.get(listener_name)
     }
 
-    /// A partition's leader and its client endpoint on this listener.
-    #[must_use]
-    pub fn leader_endpoint(&self, partition: TopicPartition, listener_name: &str) -> Option<(BrokerId, &Endpoint)> {
-        let leader = self.partition(partition.topic_id, partition.partition)?.leader?;
-        Some((leader, self.endpoint(leader, listener_name)?))
-    }
-
     /// A dynamic config as set on exactly this resource.
     #[must_use]
     pub fn config(&self, resource: &ConfigResource, name: &str) -> Option<&str> {

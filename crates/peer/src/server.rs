@@ -193,17 +193,6 @@ impl Acceptor {
         )
     }
 
-    /// Like [`Acceptor::offer`], on a listener shared with clients. Returns a client's connection with the bytes
-    /// already read. Nodes send at once, so a connection that stays silent is a client's.
-    pub async fn offer_shared(&self, mut stream: TcpStream) -> io::Result<Option<(TcpStream, Vec<u8>)>> {
-        let read = read_first_bytes(&mut stream).await?;
-        let Some(first_bytes) = read.first_chunk() else { return Ok(Some((stream, read))) };
-        Ok(match self.route(stream, *first_bytes)? {
-            Offered::Taken => None,
-            Offered::NotOurs { stream, .. } => Some((stream, read)),
-        })
-    }
-
     /// Waits until a voter uses a spare connection that this node has opened, and serves it.
     pub(crate) async fn serve_callback(&self, mut connection: Transport) -> io::Result<()> {
         let plane = plane_of(&read_first_bytes(&mut connection).await?).ok_or(io::ErrorKind::TimedOut)?;
@@ -224,7 +213,7 @@ impl Acceptor {
             .map_err(|_| io::Error::other("too many connections are waiting"))
     }
 
-    fn route(&self, stream: TcpStream, first_bytes: [u8; 8]) -> io::Result<Offered> {
+    pub(crate) fn route(&self, stream: TcpStream, first_bytes: [u8; 8]) -> io::Result<Offered> {
         let Some(plane) = plane_of(&first_bytes) else { return Ok(Offered::NotOurs { stream, first_bytes }) };
         stream.set_nodelay(true)?;
         self.hand_over(plane, Transport::Plain(stream))?;

@@ -161,12 +161,6 @@ impl ApiKey {
         version >= self.first_flexible_version()
     }
 
-    /// The version of the request header before a request of `version`.
-    #[must_use]
-    pub const fn request_header_version(self, version: i16) -> i16 {
-        if self.is_flexible(version) { 2 } else { 1 }
-    }
-
     /// The version of the response header. ApiVersions always uses version 0, because the client does not yet know
     /// which versions the broker supports (KIP-511).
     #[must_use]

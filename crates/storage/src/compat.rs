@@ -7,8 +7,8 @@ use vltava_host::rate::TokenBucket;
 use vltava_types::{LeaderEpoch, Offset};
 
 use crate::{
-    CleanedUpTo, CleaningPass, DuplicateLog, Inspection, LoadedLog, Log, LogCheckpoint, LogDir, LogReader,
-    PartitionName, StoppedDirectory, StorageError,
+    CleanedUpTo, CleaningPass, DuplicateLog, Inspection, LoadedLog, Log, LogCheckpoint, LogDir, LogReader, Pacer,
+    PartitionName, RecoveryCheckpoint, StoppedDirectory, StorageError,
 };
 
 #[deprecated(since = "0.1.2", note = "renamed to `DuplicateLog`")]
@@ -144,4 +144,11 @@ impl Throttle {
 impl crate::Flusher {
     #[deprecated(since = "0.1.5", note = "has no effect, because a thread always commits the journal")]
     pub const fn use_io_uring(&self) {}
+}
+
+impl RecoveryCheckpoint {
+    #[deprecated(since = "0.1.6", note = "use `sync_indexes_together`")]
+    pub fn sync_indexes(&mut self, pacer: &Pacer) {
+        Self::sync_indexes_together(std::slice::from_mut(self), pacer);
+    }
 }

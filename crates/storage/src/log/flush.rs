@@ -124,11 +124,6 @@ pub struct RecoveryCheckpoint {
 
 impl RecoveryCheckpoint {
     /// Syncs the indexes in advance, and yields to commits. One that fails is left to the checkpoint, which reports that.
-    pub fn sync_indexes(&mut self, pacer: &Pacer) {
-        Self::sync_indexes_together(std::slice::from_mut(self), pacer);
-    }
-
-    /// [`RecoveryCheckpoint::sync_indexes`] for many logs, with fewer writes.
     pub fn sync_indexes_together(checkpoints: &mut [Self], pacer: &Pacer) {
         for batch in checkpoints.chunks_mut(LOGS_PER_STEP) {
             pacer.step(PacedJob::Checkpoint, || {
