@@ -16,4 +16,3 @@ mod values;
 
 pub(crate) use records::options::placeholder;
 pub use source::ChangeSource;
-pub(crate) use values::hex::uuid;

@@ -5,6 +5,7 @@
 
 mod cdc;
 mod file;
+mod hex;
 mod postgres;
 
 pub use cdc::ChangeSource;

@@ -2,7 +2,6 @@
 
 pub(crate) mod defaults;
 mod geometry;
-pub(crate) mod hex;
 mod numeric;
 pub(crate) mod schemas;
 pub(crate) mod temporal;

@@ -13,7 +13,7 @@ use super::sightings::Sighting;
 use super::signal::Signal;
 use super::start::{Plan, Policy, SnapshotMode};
 use super::stored;
-use super::survey::Survey;
+use super::survey::CatalogSurvey;
 use super::transactions::{Admission, StreamError, Transactions};
 use super::unread::{ChangeFacts, MustRepeat, Omits, Omitted, Unread};
 
@@ -68,7 +68,7 @@ pub(crate) struct Opened {
     /// Of the snapshot if there is one, and otherwise of the slot.
     pub(crate) position: Lsn,
     /// As the snapshot sees the catalog, if there is one. `None` without a slot.
-    pub(crate) survey: Option<Survey>,
+    pub(crate) survey: Option<CatalogSurvey>,
     /// The tables that this start has added to the publication.
     pub(crate) added: Vec<u32>,
     /// The tables whose remaining rows the snapshot reads without leaving out any.
@@ -490,7 +490,7 @@ impl Machine {
 /// Surveys, and reads between the stream's messages.
 impl Machine {
     /// `None` if the catalog could not be read this time.
-    pub(crate) fn on_survey(&mut self, survey: Option<Survey>, now_ms: i64) {
+    pub(crate) fn on_survey(&mut self, survey: Option<CatalogSurvey>, now_ms: i64) {
         self.schedule.on_survey(self.ledger.now_ms, now_ms);
         self.survey = survey.map(|survey| self.ledger.hold(survey));
     }

@@ -10,8 +10,8 @@ use super::offset::{Offset, SharedTables};
 use super::position::Lsn;
 use super::sightings::{Sighting, Sightings};
 use super::signal::{Action, Selector, Signal};
-use super::survey::{Deficiency, Readability, Survey};
-use super::tables::{Damage, Difference, Finding, Tables};
+use super::survey::{CatalogSurvey, Deficiency, Readability};
+use super::tables::{Damage, Difference, TableDifference, Tables};
 
 /// A message names at most this many tables.
 pub(crate) const MAX_NAMED_TABLES: usize = 20;
@@ -55,7 +55,7 @@ pub(crate) enum Notice {
 
 /// A survey that waits for the stream to reach its position.
 pub(crate) struct PendingSurvey {
-    pub(crate) survey: Survey,
+    pub(crate) survey: CatalogSurvey,
     /// The tables that were streamed before it was taken. If it lacks one, that was dropped.
     newcomers: BTreeSet<u32>,
     /// Those from before it was taken.
@@ -87,7 +87,7 @@ impl Ledger {
         self.offset.loss = Some(description);
     }
 
-    pub(crate) fn hold(&mut self, survey: Survey) -> PendingSurvey {
+    pub(crate) fn hold(&mut self, survey: CatalogSurvey) -> PendingSurvey {
         let restricted = survey.captured.iter().filter(|(_, table)| table.readability != Readability::Repeatable);
         self.restricted = restricted.map(|(id, table)| (*id, table.readability)).collect();
         let newcomers = self.offset.newcomers.keys().copied().collect();
@@ -96,7 +96,7 @@ impl Ledger {
     }
 
     /// Takes the survey of a start. The tables in `added` have only now been published.
-    pub(crate) fn on_start(&mut self, survey: &Survey, added: &[u32]) {
+    pub(crate) fn on_start(&mut self, survey: &CatalogSurvey, added: &[u32]) {
         // An acknowledged gap must not hide a loss that goes on.
         let may_be_acknowledged = self.offset.tables().is_some() && self.offset.gaps.is_none();
         for (id, table) in survey.captured.iter().filter(|_| may_be_acknowledged) {
@@ -128,14 +128,14 @@ impl Ledger {
         let (mut tables, mut findings) = earlier.compare(&survey, &self.offset.newcomers, &truncated, is_read);
         findings.extend(sightings.iter().filter_map(|&(table, sighting)| {
             let difference = sighting.contradiction(table, &survey)?;
-            Some(Finding { table, name: survey.names[&table].clone(), difference })
+            Some(TableDifference { table, name: survey.names[&table].clone(), difference })
         }));
         self.labels.clone_from(&survey.labels);
         truncated.into_iter().for_each(|id| tables.note_truncate(id));
         let is_settled = |id: &u32, _: &mut _| survey.names.contains_key(id) || newcomers.contains(id);
         for (id, newcomer) in self.offset.newcomers.extract_if(.., is_settled) {
             let name = newcomer.name.filter(|_| !survey.names.contains_key(&id));
-            findings.extend(name.map(|name| Finding { table: id, name, difference: Difference::Dropped }));
+            findings.extend(name.map(|name| TableDifference { table: id, name, difference: Difference::Dropped }));
             self.revision += 1;
         }
         if let Some((earlier, now)) = earlier.publication.zip(survey.publication)
@@ -222,9 +222,9 @@ impl Ledger {
     }
 
     /// Each finding becomes a backfill, a gap or a warning. `needs_rows` is false for a table that a backfill would not help.
-    fn settle(&mut self, findings: Vec<Finding>, needs_rows: impl Fn(u32) -> bool) {
+    fn settle(&mut self, findings: Vec<TableDifference>, needs_rows: impl Fn(u32) -> bool) {
         let mut groups = BTreeMap::<_, BTreeSet<String>>::new();
-        for Finding { table, name, difference } in findings {
+        for TableDifference { table, name, difference } in findings {
             let partition = if let Difference::PartitionAttached(id) = difference { Some(id) } else { None };
             let is_new = difference == Difference::Added || partition.is_some();
             let is_streamed =

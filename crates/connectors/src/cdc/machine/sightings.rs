@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::survey::Survey;
+use super::survey::CatalogSurvey;
 use super::tables::{Difference, TableState};
 
 /// Each with the id of its table.
@@ -32,7 +32,7 @@ impl Sighting {
     }
 
     /// `survey` is newer than the sighting.
-    pub(crate) fn contradiction(self, table: u32, survey: &Survey) -> Option<Difference> {
+    pub(crate) fn contradiction(self, table: u32, survey: &CatalogSurvey) -> Option<Difference> {
         let table = survey.captured.get(&table)?;
         match self {
             Self::Key(checksum) => (![0, checksum].contains(&table.key_checksum)).then_some(Difference::KeyChanged),

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::position::Lsn;
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Survey {
+pub(crate) struct CatalogSurvey {
     /// Every transaction that it saw has committed before this position.
     pub(crate) position: Lsn,
     pub(crate) publication: Option<PublicationVersion>,

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::survey::{
-    Deficiency, ObservedColumn, ObservedPart, ObservedTable, PublicationVersion, Survey, column_checksum,
+    CatalogSurvey, Deficiency, ObservedColumn, ObservedPart, ObservedTable, PublicationVersion, column_checksum,
 };
 
 /// Stands for a part's file after a `TRUNCATE` that the stream has reported.
@@ -104,7 +104,7 @@ pub(crate) enum Damage {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Finding {
+pub(crate) struct TableDifference {
     pub(crate) table: u32,
     /// The name whose topic is affected.
     pub(crate) name: String,
@@ -113,9 +113,9 @@ pub(crate) struct Finding {
 
 impl Tables {
     /// Takes the topics to be right as of `survey`.
-    pub(crate) fn adopt(survey: &Survey) -> Self {
+    pub(crate) fn adopt(survey: &CatalogSurvey) -> Self {
         let state = |(id, table): (&u32, &ObservedTable)| (*id, TableState::new(*id, table, survey));
-        let Survey { publication, selection, newest, newest_file, .. } = *survey;
+        let CatalogSurvey { publication, selection, newest, newest_file, .. } = *survey;
         let by_id = survey.captured.iter().map(state).collect();
         Self { publication, selection, newest, newest_file, by_id, ..Self::default() }
     }
@@ -124,13 +124,14 @@ impl Tables {
     /// The survey may be older than the last `TRUNCATE` of the `unsettled` tables, so the next one judges their files.
     pub(crate) fn compare(
         &self,
-        survey: &Survey,
+        survey: &CatalogSurvey,
         newcomers: &Newcomers,
         unsettled: &BTreeSet<u32>,
         is_read: impl Fn(u32) -> bool,
-    ) -> (Self, Vec<Finding>) {
+    ) -> (Self, Vec<TableDifference>) {
         let (mut next, mut findings) = (Self::adopt(survey), Vec::new());
-        let mut find = |table, name: &str, difference| findings.push(Finding { table, name: name.into(), difference });
+        let mut find =
+            |table, name: &str, difference| findings.push(TableDifference { table, name: name.into(), difference });
         next.retired = self.retired.clone();
         for (&id, state) in &self.by_id {
             if state.membership.is_none() && survey.names.get(&id) != Some(&state.name) {
@@ -219,7 +220,7 @@ impl Tables {
 
     /// Forgets what edited settings no longer capture. The stream leaves that out at once, also if the settings are edited
     /// back before it has reached `survey`.
-    pub(crate) fn restrict(&mut self, survey: &Survey, newcomers: &Newcomers) {
+    pub(crate) fn restrict(&mut self, survey: &CatalogSurvey, newcomers: &Newcomers) {
         for (id, newcomer) in newcomers.iter().filter(|(id, _)| !survey.captured.contains_key(id)) {
             if let Some(name) = newcomer.name.clone().filter(|name| survey.names.get(id) == Some(name)) {
                 self.by_id.insert(*id, TableState { name, ..TableState::default() });
@@ -269,12 +270,12 @@ impl Tables {
     }
 
     /// The other streamed tables with the columns of a truncated one. Only those can share a target with it.
-    pub(crate) fn lookalikes(&self, truncated: &[u32]) -> Vec<Finding> {
+    pub(crate) fn lookalikes(&self, truncated: &[u32]) -> Vec<TableDifference> {
         let columns = |state: &TableState| state.columns.iter().map(|(_, checksum)| *checksum).collect::<BTreeSet<_>>();
         let emptied: BTreeSet<_> = truncated.iter().filter_map(|id| self.by_id.get(id)).map(columns).collect();
         let others = self.streamed().filter(|(id, state)| !truncated.contains(id) && emptied.contains(&columns(state)));
         let difference = Difference::TruncatedWithOther;
-        others.map(|(table, state)| Finding { table, name: state.name.clone(), difference }).collect()
+        others.map(|(table, state)| TableDifference { table, name: state.name.clone(), difference }).collect()
     }
 
     /// The tables whose topics get their changes.
@@ -300,7 +301,7 @@ impl Tables {
         id: u32,
         state: &TableState,
         table: &ObservedTable,
-        survey: &Survey,
+        survey: &CatalogSurvey,
         is_unsettled: bool,
     ) -> Vec<Difference> {
         match state.membership {
@@ -368,7 +369,7 @@ impl Tables {
 }
 
 impl TableState {
-    fn new(id: u32, table: &ObservedTable, survey: &Survey) -> Self {
+    fn new(id: u32, table: &ObservedTable, survey: &CatalogSurvey) -> Self {
         let part = |part: &ObservedPart| (part.id, part.file, if part.id == id { 0 } else { part.link });
         Self {
             name: survey.names[&id].clone(),

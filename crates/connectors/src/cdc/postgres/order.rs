@@ -11,7 +11,7 @@ use super::connection::Connection;
 use crate::cdc::machine::cursor::Bound;
 use crate::cdc::records::definition::{Column, Definition};
 use crate::cdc::records::row::Cell;
-use crate::cdc::values::hex::to_hex;
+use crate::hex::to_hex;
 
 pub(crate) const UUID_OID: u32 = 2950;
 pub(crate) const INTEGER_OIDS: [u32; 3] = [20, 21, 23];

@@ -25,7 +25,7 @@ use crate::cdc::machine::offset::Offset;
 use crate::cdc::machine::position::Lsn;
 use crate::cdc::machine::signal::Signal;
 use crate::cdc::machine::start::{Decision, Plan, Refusal, SlotPosition, SnapshotMode, decide};
-use crate::cdc::machine::survey::Survey;
+use crate::cdc::machine::survey::CatalogSurvey;
 use crate::cdc::machine::{Machine, Opened};
 use crate::cdc::records::events::Events;
 use crate::cdc::records::options::Options;
@@ -167,7 +167,7 @@ impl Opening<'_> {
         plan: &Plan,
         connection: Option<Connection>,
         position: Lsn,
-        survey: Option<Survey>,
+        survey: Option<CatalogSurvey>,
         added: Vec<u32>,
     ) -> anyhow::Result<(Opened, Option<Snapshot>)> {
         let opened = Opened { position, survey, added, unread: BTreeSet::new(), order: None };

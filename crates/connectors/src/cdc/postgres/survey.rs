@@ -13,7 +13,8 @@ use super::{identity, server};
 use crate::cdc::machine::position::Lsn;
 use crate::cdc::machine::start::SnapshotMode;
 use crate::cdc::machine::survey::{
-    Deficiency, ObservedColumn, ObservedPart, ObservedTable, Readability, Survey, key_checksum, label_checksum, shape,
+    CatalogSurvey, Deficiency, ObservedColumn, ObservedPart, ObservedTable, Readability, key_checksum, label_checksum,
+    shape,
 };
 use crate::cdc::records::definition::TableName;
 use crate::cdc::records::options::{Operation, Options};
@@ -85,7 +86,11 @@ struct Placement {
 
 impl Surveyor<'_> {
     /// Takes a survey in a transaction of its own.
-    pub(crate) async fn take(self, connection: &mut Connection, batch: &mut SourceBatch) -> anyhow::Result<Survey> {
+    pub(crate) async fn take(
+        self,
+        connection: &mut Connection,
+        batch: &mut SourceBatch,
+    ) -> anyhow::Result<CatalogSurvey> {
         connection.execute(BEGIN_SNAPSHOT).await?;
         self.complete(connection, batch).await
     }
@@ -95,7 +100,7 @@ impl Surveyor<'_> {
         self,
         connection: &mut Connection,
         batch: &mut SourceBatch,
-    ) -> anyhow::Result<Option<Survey>> {
+    ) -> anyhow::Result<Option<CatalogSurvey>> {
         connection.execute(&format!("{BEGIN_SNAPSHOT}; {YIELD_LOCKS}")).await?;
         match self.complete(connection, batch).await {
             Err(error) if error.is::<ServerError>() => {
@@ -114,7 +119,7 @@ impl Surveyor<'_> {
         connection: &mut Connection,
         position: Lsn,
         batch: &mut SourceBatch,
-    ) -> anyhow::Result<Survey> {
+    ) -> anyhow::Result<CatalogSurvey> {
         if server::may_be_synchronous(connection).await? {
             batch.warn(
                 "synchronous_standby_names matches this connector, so commits may wait for it instead of a standby; \
@@ -157,7 +162,7 @@ impl Surveyor<'_> {
         let labels: Vec<Label> =
             connection.query("SELECT oid::int8, enumtypid::int8 AS type_oid, enumlabel AS text FROM pg_enum").await?;
         let newest_label = labels.iter().map(|label| label.oid).max().unwrap_or(0);
-        Ok(Survey {
+        Ok(CatalogSurvey {
             position,
             publication: existing.publication,
             selection: self.options.selection,
@@ -169,10 +174,10 @@ impl Surveyor<'_> {
         })
     }
 
-    async fn complete(self, connection: &mut Connection, batch: &mut SourceBatch) -> anyhow::Result<Survey> {
+    async fn complete(self, connection: &mut Connection, batch: &mut SourceBatch) -> anyhow::Result<CatalogSurvey> {
         let survey = self.read(connection, Lsn(0), batch).await?;
         connection.execute("COMMIT").await?;
-        Ok(Survey { position: server::visible_end(connection).await?, ..survey })
+        Ok(CatalogSurvey { position: server::visible_end(connection).await?, ..survey })
     }
 
     /// Without its parts and its memberships.

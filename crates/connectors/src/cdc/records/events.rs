@@ -17,8 +17,8 @@ use super::options::{Operation, Options};
 use super::row::Cell;
 use super::table::{Table, Template};
 use crate::cdc::machine::position::Lsn;
-use crate::cdc::values::hex::uuid;
 use crate::cdc::values::schemas::fill;
+use crate::hex::uuid;
 use crate::postgres::sender::{self, CONNECTOR};
 
 /// The release of Debezium whose format the records have.

@@ -10,8 +10,8 @@ use super::definition::TableName;
 use super::filter::{Filter, Patterns, pattern};
 use super::naming::Naming;
 use crate::cdc::machine::start::{Policy, SnapshotMode};
-use crate::cdc::values::hex::from_hex;
 use crate::cdc::values::types::Modes;
+use crate::hex::from_hex;
 use crate::postgres::values::names::MOVED_ROWS_TABLE;
 
 /// The most asterisks of a mask.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use vltava_connect_api::{Schema, Type, Value};
 
-use super::hex::from_hex;
 use super::schemas::{documented, fill, map, optional, structure};
+use crate::hex::from_hex;
 
 const LITTLE_ENDIAN: u8 = 1;
 const POINT: u32 = 1;

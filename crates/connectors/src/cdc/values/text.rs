@@ -9,9 +9,9 @@ use md5::{Digest as _, Md5};
 use vltava_connect_api::{Fields, Schema, Type, Value};
 use vltava_connect_converters::json;
 
-use super::hex::{from_hex, to_hex, uuid};
 use super::schemas::{Rounding, fill};
 use super::types::{Binary, Codec, UUID};
+use crate::hex::{from_bytea, to_hex, uuid};
 
 impl Codec {
     /// `schema` is [`Codec::schema`].
@@ -28,7 +28,7 @@ impl Codec {
                 }
                 Value::Bytes(bits(text).into())
             }
-            Self::Bytea(binary) => binary.value(text.strip_prefix("\\x").and_then(from_hex).context("invalid bytea")?),
+            Self::Bytea(binary) => binary.value(from_bytea(text).context("invalid bytea")?),
             Self::Unknown(binary) => binary.value(text.into()),
             Self::Numeric(numeric) => numeric.read(text, schema, rounding)?,
             Self::Temporal(temporal) => temporal.read(text, rounding)?,

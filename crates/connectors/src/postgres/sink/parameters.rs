@@ -19,9 +19,10 @@ use vltava_connect_converters::json;
 use super::destination::{Column, Destination, Origin, Scalar, Shape};
 use super::spelling;
 use super::statement::Cell;
+use crate::hex::to_bytea;
 use crate::postgres::connection::driver::TimeZone;
 use crate::postgres::values::calendar::{Moment, TimeOfDay};
-use crate::postgres::values::literal::{self, hex};
+use crate::postgres::values::literal;
 use crate::postgres::values::logical;
 
 pub(crate) const COERCION: Setting = Setting::with_default(
@@ -204,8 +205,8 @@ impl Rules {
             (Value::Decimal(text), _) => self.number(text.clone(), scalar),
             (Value::String(text), Scalar::Bytes) => self.string_as_bytes(text, schema.is_some()),
             (Value::String(text), _) => self.string(text, scalar),
-            (Value::Bytes(bytes), Scalar::Bytes) => Ok(hex(bytes).into()),
-            (Value::Bytes(bytes), _) if takes_text => self.string(&hex(bytes), scalar),
+            (Value::Bytes(bytes), Scalar::Bytes) => Ok(to_bytea(bytes).into()),
+            (Value::Bytes(bytes), _) if takes_text => self.string(&to_bytea(bytes), scalar),
             (Value::Boolean(flag), _) if takes_text || matches!(scalar, Scalar::Boolean | Scalar::Json) => {
                 self.string(&flag.to_string(), scalar)
             }
@@ -299,9 +300,9 @@ impl Rules {
     fn string_as_bytes(&self, text: &str, has_schema: bool) -> anyhow::Result<Parameter> {
         let encoding = if has_schema { Some(Encoding::Utf8) } else { self.bytea_encoding };
         Ok(match encoding {
-            Some(Encoding::Utf8) => hex(text.as_bytes()).into(),
+            Some(Encoding::Utf8) => to_bytea(text.as_bytes()).into(),
             Some(Encoding::Base64) => {
-                hex(&BASE64_STANDARD.decode(text).ok().context("the string is not base64")?).into()
+                to_bytea(&BASE64_STANDARD.decode(text).ok().context("the string is not base64")?).into()
             }
             None => {
                 bail!("a string without a schema may be text or base64; set {} to base64 or utf8", BYTEA_ENCODING.name)

@@ -6,7 +6,7 @@ use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE};
 use md5::{Digest as _, Md5};
 use vltava_connect_api::{Config, ConfigError, Kind, Setting, Value};
 
-use crate::cdc;
+use crate::{cdc, hex};
 
 pub(crate) const SETTING: Setting = Setting::with_default(
     "unavailable.value.placeholder",
@@ -27,7 +27,7 @@ impl Placeholder {
         let bytes = cdc::placeholder(config)?;
         let text = String::from_utf8_lossy(&bytes).into_owned();
         let hstore = serde_json::json!({ text.as_str(): text }).to_string();
-        let uuid = cdc::uuid(Md5::digest(&bytes).into(), 3);
+        let uuid = hex::uuid(Md5::digest(&bytes).into(), 3);
         let strings = [text.clone(), BASE64_STANDARD.encode(&bytes), BASE64_URL_SAFE.encode(&bytes), hstore, uuid];
         Ok(Self { bytes, text, strings })
     }

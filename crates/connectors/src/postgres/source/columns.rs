@@ -9,6 +9,7 @@ use vltava_connect_api::time::{Meaning, NANOS_PER_MILLI};
 use vltava_connect_api::{Config, ConfigError, Field, Kind, Schema, Setting, Type, Value};
 
 use super::result_columns::ResultColumn;
+use crate::hex::from_bytea;
 use crate::postgres::connection::driver::TimeZone;
 use crate::postgres::sink::destination::precision_and_scale;
 use crate::postgres::values::calendar::{Moment, TimeOfDay};
@@ -209,7 +210,7 @@ impl Column {
                 Value::Float(text.parse()?)
             }
             Decoder::Decimal => Value::Decimal(text.to_owned()),
-            Decoder::Bytes => Value::Bytes(from_hex(text).context("the bytes are not in hex format")?.into()),
+            Decoder::Bytes => Value::Bytes(from_bytea(text).context("the bytes are not in hex format")?.into()),
             Decoder::Date => Value::Int(Moment::parse(text).context(NO_LOGICAL_TYPE)?.days),
             Decoder::Time => self.millis(TimeOfDay::parse(text).context("not a time")?.nanos.into())?,
             Decoder::Timestamp { granularity, writes_offsets } => {
@@ -268,9 +269,4 @@ fn iso(text: &str, digits: usize, writes_offsets: bool) -> Option<String> {
     let offset = if writes_offsets { offset } else { "" };
     let minutes = if offset.len() == "+01".len() { ":00" } else { "" };
     Some(format!("{date}T{time}.{fraction:0<digits$}{offset}{minutes}"))
-}
-
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let digits = text.strip_prefix("\\x")?;
-    (0..digits.len()).step_by(2).map(|index| u8::from_str_radix(digits.get(index..index + 2)?, 16).ok()).collect()
 }

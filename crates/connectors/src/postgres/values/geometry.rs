@@ -3,7 +3,7 @@
 use anyhow::{Context as _, bail};
 use vltava_connect_api::{Fields, Value};
 
-use super::literal::hex;
+use crate::hex::to_hex;
 
 const LINE_STRING: u32 = 2;
 const POLYGON: u32 = 3;
@@ -35,7 +35,7 @@ pub(crate) fn text(fields: &Fields, type_name: &str) -> anyhow::Result<Option<St
             format!("({})", ring.join(","))
         }
         "geometry" | "geography" => {
-            let digits = hex(wkb(fields)?).split_off("\\x".len());
+            let digits = to_hex(wkb(fields)?);
             if let Some(Value::Int(srid)) = fields.get("srid") { format!("SRID={srid};{digits}") } else { digits }
         }
         _ => return Ok(None),

@@ -7,17 +7,6 @@ const MAX_FRACTION_DIGITS: usize = 6;
 
 pub(crate) type Convert<'a> = &'a dyn Fn(&str) -> anyhow::Result<String>;
 
-/// The literal of a `bytea`.
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let mut text = String::with_capacity(2 + 2 * bytes.len());
-    text.push_str("\\x");
-    text.extend(
-        bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]).map(|digit| char::from(DIGITS[usize::from(digit)])),
-    );
-    text
-}
-
 /// Converts each element of an array literal. The server checks its structure.
 pub(crate) fn map_array(text: &str, convert: Convert<'_>) -> anyhow::Result<String> {
     let (dimensions, elements) = text.split_at(text.find('{').unwrap_or(0));

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::cdc::machine::position::{Commit, History, Lsn};
 use crate::cdc::machine::signal::Signal;
 use crate::cdc::machine::start::{Server, SlotPosition};
-use crate::cdc::machine::survey::{ObservedColumn, ObservedPart, ObservedTable, PublicationVersion, Survey, shape};
+use crate::cdc::machine::survey::{
+    CatalogSurvey, ObservedColumn, ObservedPart, ObservedTable, PublicationVersion, shape,
+};
 
 pub(super) const KEYS: u32 = 8;
 
@@ -119,7 +121,7 @@ impl Database {
         }
     }
 
-    pub(super) fn survey(&self, captured: &BTreeSet<&str>) -> Survey {
+    pub(super) fn survey(&self, captured: &BTreeSet<&str>) -> CatalogSurvey {
         let observe = |(&id, table): (&u32, &Table)| {
             let own = ObservedPart { file: table.file, was_truncated: table.was_truncated, ..part(id) };
             let key = ObservedColumn { type_id: table.key_type, ..ObservedColumn::default() };
@@ -140,14 +142,14 @@ impl Database {
             };
             (id, observed)
         };
-        Survey {
+        CatalogSurvey {
             position: self.end,
             publication: self.publication.map(|id| PublicationVersion { id, version: 0 }),
             newest: self.tables.keys().copied().max().unwrap_or(0),
             newest_file: self.tables.values().map(|table| table.file).max().unwrap_or(0),
             names: self.tables.iter().map(|(id, table)| (*id, table.name.to_owned())).collect(),
             captured: self.tables.iter().filter(|(_, table)| captured.contains(table.name)).map(observe).collect(),
-            ..Survey::default()
+            ..CatalogSurvey::default()
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Bytes as hexadecimal text.
 
-use std::fmt::Write as _;
+const DIGITS: &[u8; 16] = b"0123456789abcdef";
 
 pub(crate) fn from_hex(text: &str) -> Option<Vec<u8>> {
     let (pairs, []) = text.as_bytes().as_chunks::<2>() else { return None };
@@ -10,8 +10,20 @@ pub(crate) fn from_hex(text: &str) -> Option<Vec<u8>> {
 
 pub(crate) fn to_hex(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(2 * bytes.len());
-    bytes.iter().for_each(|byte| write!(text, "{byte:02x}").expect("a string grows"));
+    for byte in bytes {
+        text.push(char::from(DIGITS[usize::from(byte >> 4)]));
+        text.push(char::from(DIGITS[usize::from(byte & 0x0f)]));
+    }
     text
+}
+
+/// Parses PostgreSQL's literal of a `bytea`.
+pub(crate) fn from_bytea(text: &str) -> Option<Vec<u8>> {
+    from_hex(text.strip_prefix("\\x")?)
+}
+
+pub(crate) fn to_bytea(bytes: &[u8]) -> String {
+    format!("\\x{}", to_hex(bytes))
 }
 
 pub(crate) fn uuid(mut bytes: [u8; 16], version: u8) -> String {
