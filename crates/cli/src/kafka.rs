@@ -22,6 +22,7 @@ mod exceptions;
 mod features;
 mod formatters;
 mod get_offsets;
+mod group_options;
 mod groups;
 mod json;
 mod leader_election;

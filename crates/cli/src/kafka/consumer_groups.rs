@@ -8,6 +8,7 @@ pub(super) mod reset;
 mod text;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 
 use vltava_admin::groups::Group;
 use vltava_client::{Admin, AdminError};
@@ -16,20 +17,22 @@ use vltava_protocol::messages::list_groups_response::ListedGroup;
 
 use super::connection::reach;
 use super::exceptions::java_text;
+use super::group_options;
 use super::options::{OptionSpec, Options, flag, maybe_value, value};
 use crate::bootstrap::{Target, fail_if_refused};
 use crate::console::Console;
 use crate::error::Failure;
 use crate::time_limit::restart_if_answered;
 
-const OPTIONS: &[OptionSpec] = &[
+static OPTIONS: LazyLock<Vec<OptionSpec>> = LazyLock::new(|| [group_options::COMMON, OWN_OPTIONS].concat());
+
+const OWN_OPTIONS: &[OptionSpec] = &[
     value(
         "bootstrap-server",
         "server to connect to",
         "REQUIRED: The bootstrap brokers, as host:port, separated by commas.",
     ),
     value("command-config", "command config property file", "A properties file with settings of the client."),
-    value("timeout", "timeout (ms)", "How long to wait for the cluster (default: 30000)."),
     value("group", "group id", "The group. May be repeated."),
     flag("all-groups", "All groups."),
     value(
@@ -43,22 +46,12 @@ const OPTIONS: &[OptionSpec] = &[
     flag("delete", "Delete groups without members."),
     flag("reset-offsets", "Set the offsets of a group without members. Shows what would be done unless --execute."),
     flag("delete-offsets", "Delete the offsets of a group for topics that it does not consume."),
-    flag("dry-run", "With --reset-offsets: only show what would be done."),
-    flag("execute", "With --reset-offsets: do it."),
-    flag("export", "With --reset-offsets: print the offsets as CSV, for --from-file."),
-    value("to-offset", "offset", "Reset to this offset."),
     value("from-file", "path to CSV file", "Reset to the offsets of this file: [group,]topic,partition,offset."),
-    value("to-datetime", "datetime", "Reset to the first record since YYYY-MM-DDThh:mm:ss[.sss]."),
     value("by-duration", "duration", "Reset to the first record since this long ago: PnDTnHnMnS."),
-    flag("to-earliest", "Reset to the first record."),
-    flag("to-latest", "Reset to the end."),
     flag("to-current", "Reset to the group's current offsets."),
     value("shift-by", "number-of-offsets", "Shift the offsets by this many records, forward or back."),
     flag("members", "With --describe: the members."),
-    flag("offsets", "With --describe: the offsets, as without this option."),
-    maybe_value("state", "state", "With --describe: the state. With --list: the states, or groups in these states."),
     maybe_value("type", "type", "With --list: the types, or groups of these types."),
-    flag("verbose", "With --describe: more columns."),
     value("validate-regex", "regex", "Check whether this is a valid regular expression."),
 ];
 
@@ -96,7 +89,7 @@ impl From<std::io::Error> for GroupError {
 }
 
 pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
-    let options = Options::parse(OPTIONS, arguments)?;
+    let options = Options::parse(&OPTIONS, arguments)?;
     let purpose = "This tool helps to list, describe, delete and manage the offsets of consumer groups.";
     if let Some(code) = options.help_or_version(console, purpose)? {
         return Ok(code);

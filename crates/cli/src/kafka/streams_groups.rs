@@ -31,7 +31,7 @@ const STATES: &[&str] = &["Stable", "Dead", "Empty", "Assigning", "Reconciling",
 type Outcome<T = ()> = Result<T, GroupError>;
 
 pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
-    let options = Options::parse(arguments::OPTIONS, arguments)?;
+    let options = Options::parse(&arguments::OPTIONS, arguments)?;
     let purpose = "This tool helps to list, describe, delete and manage the offsets of streams groups.";
     if let Some(code) = options.help_or_version(console, purpose)? {
         return Ok(code);

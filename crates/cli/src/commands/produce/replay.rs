@@ -6,6 +6,7 @@ use bytes::Bytes;
 use vltava_client::{ProducerRecord, RecordHeader, TimestampMs};
 use vltava_schema::Json;
 
+use crate::commands::consume::encoding::from_hex;
 use crate::text_file::UTF8_BOM;
 
 const FIELDS: [&str; 5] = ["key", "value", "headers", "timestamp", "partition"];
@@ -130,10 +131,4 @@ fn bytes(json: &Json, encoding: &Json) -> anyhow::Result<Option<Bytes>> {
         }
     };
     Ok(Some(bytes.into()))
-}
-
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let (pairs, []) = text.strip_prefix("0x")?.as_bytes().as_chunks::<2>() else { return None };
-    let digit = |byte: u8| char::from(byte).to_digit(16);
-    pairs.iter().map(|[high, low]| u8::try_from(digit(*high)? * 16 + digit(*low)?).ok()).collect()
 }
