@@ -192,7 +192,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         let response = tokio::select! {
             biased;
             () = evicted, if !mutation::is_off("log-eviction") => {
-                return Err(unreachable("the node lags too far behind, and will get a snapshot"));
+                return Err(unreachable("the leader is purging its log beyond the position of this append"));
             }
             response = self.send_entries(request) => response,
         };

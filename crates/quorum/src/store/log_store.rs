@@ -235,7 +235,8 @@ impl LogStore {
         shared.entries.values().rev().find(too_old).map(|entry| entry.log_id.index)
     }
 
-    /// Ends the transfers of entries up to `last`, whose purge has been requested.
+    /// Ends the transfers of entries up to `last`, whose purge has been requested. It notifies the waiters even if `last`
+    /// has not advanced, because a purge that is held back is requested again with the same index.
     pub fn evict(&self, last: u64) {
         self.evicted.send_modify(|evicted| *evicted = Some(last).max(*evicted));
     }
@@ -928,6 +929,21 @@ mod tests {
 
     fn segment(directory: &Path) -> PathBuf {
         directory.join(LOG_DIRECTORY).join("00000000000000000000.log")
+    }
+
+    #[tokio::test]
+    async fn a_repeated_eviction_ends_the_wait_for_the_next_one() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let store = open(directory.path()).await;
+        store.evict(5);
+        assert_eq!(store.evicted(5, false).now_or_never(), Some(()));
+
+        let mut next = store.evicted(5, true).boxed();
+        let later_entry = store.evicted(6, true);
+        assert_eq!((&mut next).now_or_never(), None);
+        store.evict(5);
+        assert_eq!(next.now_or_never(), Some(()));
+        assert_eq!(later_entry.now_or_never(), None);
     }
 
     #[tokio::test]
