@@ -200,14 +200,22 @@ fn show_action(action: &LeaderAction) -> String {
     }
 }
 
-fn check(mut scenario: Scenario, lines: &[&str], expected: Expect) {
+/// Runs the commands of a transcript, and compares the outcomes with it. A line is `command -> outcome`, or a
+/// comment after `//`. To add a command, write it alone and run the test with `UPDATE_EXPECT=1`.
+fn check(mut scenario: Scenario, transcript: Expect) {
     let mut output = String::new();
-    for line in lines {
-        let outcome = scenario.run(line);
+    for line in transcript.data().trim().lines().map(str::trim) {
+        if line.starts_with("//") {
+            writeln!(output, "{line}").expect("writing to a String cannot fail");
+            continue;
+        }
+        let command = line.split_once(" -> ").map_or(line, |(command, _)| command);
+        let outcome = scenario.run(command);
         let outcome = if outcome.is_empty() { "nothing" } else { &outcome };
-        writeln!(output, "{line} -> {outcome}").expect("writing to a String cannot fail");
+        writeln!(output, "{command} -> {outcome}").expect("writing to a String cannot fail");
     }
-    expected.assert_eq(&output);
+    assert!(!output.is_empty(), "the transcript has no command");
+    transcript.assert_eq(&output);
 }
 
 fn page_cache(high_watermark: i64, isr: &[i32]) -> Scenario {
@@ -348,7 +356,6 @@ fn requests_with_an_older_or_newer_leader_epoch_are_rejected() {
 fn diverging_follower_gets_the_epoch_end_and_its_offsets_do_not_count() {
     check(
         page_cache(8, &[1, 2, 3]),
-        &["subscribe 2 12 4", "ack 2 12 12", "subscribe 3 10 3", "subscribe 2 10 3"],
         expect![[r#"
             subscribe 2 12 4 -> diverging: epoch 3 ends at 10
             ack 2 12 12 -> INVALID_REQUEST: broker 2 acknowledged before it subscribed
@@ -362,7 +369,6 @@ fn diverging_follower_gets_the_epoch_end_and_its_offsets_do_not_count() {
 fn a_follower_with_another_last_batch_loses_its_last_epoch() {
     check(
         page_cache(8, &[1, 2, 3]),
-        &["other-batch 2 9 3", "ack 2 9 9", "other-batch 2 12 3"],
         expect![[r#"
             other-batch 2 9 3 -> other batch
             ack 2 9 9 -> INVALID_REQUEST: broker 2 acknowledged before it subscribed
@@ -392,7 +398,6 @@ fn a_follower_copies_a_shortened_log_only_if_no_other_supplies_its_first_records
 fn new_leader_reports_no_latest_offset_before_its_epoch_start_is_committed() {
     check(
         page_cache(4, &[1, 2]),
-        &["latest?", "subscribe 2 7 3", "latest?", "ack 2 10 10", "latest?"],
         expect![[r#"
         latest? -> the high watermark has not yet reached the start of this leader epoch
         subscribe 2 7 3 -> high watermark 7
@@ -404,7 +409,6 @@ fn new_leader_reports_no_latest_offset_before_its_epoch_start_is_committed() {
     // Follower 3 has reached the high watermark, but not the start of this leader epoch.
     check(
         page_cache(4, &[1, 2]),
-        &["subscribe 3 7 3", "ack 3 9 9", "ack 3 10 10"],
         expect![[r#"
             subscribe 3 7 3 -> nothing
             ack 3 9 9 -> nothing
@@ -417,15 +421,6 @@ fn new_leader_reports_no_latest_offset_before_its_epoch_start_is_committed() {
 fn high_watermark_waits_for_the_slowest_of_the_maximal_isr() {
     check(
         page_cache(10, &[1, 2]),
-        &[
-            "subscribe 2 10 3",
-            "subscribe 3 10 3",
-            "append-to 20",
-            "ack 2 20 20",
-            "image 1 2 3",
-            "ack 3 15 15",
-            "ack 3 20 20",
-        ],
         expect![[r#"
             subscribe 2 10 3 -> nothing
             subscribe 3 10 3 -> propose [1@101 2@102 3@103] at partition epoch 1
@@ -442,7 +437,6 @@ fn high_watermark_waits_for_the_slowest_of_the_maximal_isr() {
 fn high_watermark_waits_for_a_fenced_member_of_the_maximal_isr() {
     check(
         page_cache(10, &[1, 2, 3]),
-        &["subscribe 2 10 3", "fence 3", "append-to 20", "ack 2 20 20", "image 1 2"],
         expect![[r#"
             subscribe 2 10 3 -> nothing
             fence 3 -> nothing
@@ -453,14 +447,6 @@ fn high_watermark_waits_for_a_fenced_member_of_the_maximal_isr() {
     );
     check(
         page_cache(10, &[1, 2]),
-        &[
-            "subscribe 2 10 3",
-            "subscribe 3 10 3",
-            "fence 3",
-            "append-to 20",
-            "ack 2 20 20",
-            "rejected INELIGIBLE_REPLICA",
-        ],
         expect![[r#"
             subscribe 2 10 3 -> nothing
             subscribe 3 10 3 -> propose [1@101 2@102 3@103] at partition epoch 1
@@ -476,16 +462,6 @@ fn high_watermark_waits_for_a_fenced_member_of_the_maximal_isr() {
 fn high_watermark_does_not_advance_below_min_isr() {
     check(
         page_cache(10, &[1]),
-        &[
-            "fence 2",
-            "fence 3",
-            "append-to 20",
-            "produce?",
-            "subscribe 2 10 3",
-            "unfence 2",
-            "ack 2 20 20",
-            "image 1 2",
-        ],
         expect![[r#"
             fence 2 -> nothing
             fence 3 -> nothing
@@ -503,17 +479,6 @@ fn high_watermark_does_not_advance_below_min_isr() {
 fn high_watermark_waits_for_a_replica_about_to_join() {
     check(
         page_cache(10, &[1, 2]),
-        &[
-            "subscribe 2 10 3",
-            "subscribe 3 8 3",
-            "append-to 12",
-            "ack 2 12 12",
-            "ack 3 10 10",
-            "rejected INELIGIBLE_REPLICA",
-            "append-to 14",
-            "ack 2 14 14",
-            "ack 3 14 14",
-        ],
         expect![[r#"
             subscribe 2 10 3 -> nothing
             subscribe 3 8 3 -> nothing
@@ -533,15 +498,6 @@ fn proposed_isr_counts_until_it_is_definitely_rejected() {
     // Expansion: broker 3 counts at once, and stops counting after a definite rejection.
     check(
         page_cache(10, &[1, 2]),
-        &[
-            "subscribe 2 10 3",
-            "subscribe 3 10 3",
-            "append-to 20",
-            "ack 2 20 20",
-            "wait 101",
-            "rejected INELIGIBLE_REPLICA",
-            "wait 1",
-        ],
         expect![[r#"
             subscribe 2 10 3 -> nothing
             subscribe 3 10 3 -> propose [1@101 2@102 3@103] at partition epoch 1
@@ -555,16 +511,6 @@ fn proposed_isr_counts_until_it_is_definitely_rejected() {
     // Shrinking: broker 3 counts until the image arrives. After an unknown outcome the proposal is sent again.
     check(
         page_cache(10, &[1, 2, 3]),
-        &[
-            "subscribe 2 10 3",
-            "append-to 20",
-            "ack 2 20 20",
-            "wait 101",
-            "wait 101",
-            "rejected REQUEST_TIMED_OUT",
-            "rejected INVALID_UPDATE_VERSION",
-            "image 1 2",
-        ],
         expect![[r#"
             subscribe 2 10 3 -> nothing
             append-to 20 -> nothing
@@ -583,17 +529,6 @@ fn late_rejection_does_not_end_a_newer_proposal() {
     // The proposal that adds broker 3 is based on the new image. It may be accepted, so the leader must wait for 3.
     check(
         page_cache(10, &[1]),
-        &[
-            "subscribe 2 10 3",
-            "subscribe 3 10 3",
-            "image 1 2",
-            "unsubscribe 3",
-            "rejected-late INELIGIBLE_REPLICA",
-            "append-to 20",
-            "ack 2 20 20",
-            "wait 101",
-            "image 1 2 3",
-        ],
         expect![[r#"
             subscribe 2 10 3 -> propose [1@101 2@102] at partition epoch 1
             subscribe 3 10 3 -> nothing
@@ -612,15 +547,6 @@ fn late_rejection_does_not_end_a_newer_proposal() {
 fn follower_joins_after_subscribing_and_reaching_the_high_watermark() {
     check(
         page_cache(10, &[1, 2]),
-        &[
-            "wait 1",
-            "ack 3 10 10",
-            "subscribe 2 10 3",
-            "append-to 12",
-            "ack 2 12 12",
-            "subscribe 3 10 3",
-            "ack 3 12 12",
-        ],
         expect![[r#"
             wait 1 -> nothing
             ack 3 10 10 -> INVALID_REQUEST: broker 3 acknowledged before it subscribed
@@ -637,16 +563,6 @@ fn follower_joins_after_subscribing_and_reaching_the_high_watermark() {
 fn unresponsive_follower_rejoins_only_after_it_acknowledges() {
     check(
         page_cache(10, &[1, 2, 3]),
-        &[
-            "subscribe 2 10 3",
-            "subscribe 3 10 3",
-            "append-to 12",
-            "ack 2 12 12",
-            "wait 101",
-            "image 1 2",
-            "wait 1",
-            "ack 3 12 12",
-        ],
         expect![[r#"
             subscribe 2 10 3 -> nothing
             subscribe 3 10 3 -> nothing
@@ -664,17 +580,6 @@ fn unresponsive_follower_rejoins_only_after_it_acknowledges() {
 fn writes_do_not_wait_for_a_follower_that_returns_with_a_backlog() {
     check(
         page_cache(10, &[1, 2]),
-        &[
-            "fence 3",
-            "subscribe 3 10 3",
-            "subscribe 2 10 3",
-            "append-to 12",
-            "ack 2 12 12",
-            "subscribe 3 10 3",
-            "unfence 3",
-            "append-to 13",
-            "ack 2 13 13",
-        ],
         expect![[r#"
             fence 3 -> nothing
             subscribe 3 10 3 -> nothing
@@ -693,7 +598,6 @@ fn writes_do_not_wait_for_a_follower_that_returns_with_a_backlog() {
 fn unsubscribed_follower_does_not_join() {
     check(
         page_cache(10, &[1, 2]),
-        &["fence 3", "subscribe 3 10 3", "unsubscribe 3", "unfence 3", "wait 1", "subscribe 3 10 3"],
         expect![[r#"
             fence 3 -> nothing
             subscribe 3 10 3 -> nothing
@@ -709,7 +613,6 @@ fn unsubscribed_follower_does_not_join() {
 fn fenced_and_stopping_brokers_do_not_join() {
     check(
         page_cache(10, &[1, 2]),
-        &["fence 3", "subscribe 3 10 3", "shut-down 3", "unfence 3"],
         expect![[r#"
             fence 3 -> nothing
             subscribe 3 10 3 -> nothing
@@ -719,7 +622,6 @@ fn fenced_and_stopping_brokers_do_not_join() {
     );
     check(
         page_cache(10, &[1, 2]),
-        &["fence 3", "subscribe 3 10 3", "unfence 3"],
         expect![[r#"
             fence 3 -> nothing
             subscribe 3 10 3 -> nothing
@@ -732,7 +634,6 @@ fn fenced_and_stopping_brokers_do_not_join() {
 fn only_the_registered_broker_epoch_joins() {
     check(
         page_cache(10, &[1, 2]),
-        &["re-register 3 200", "subscribe 3 10 3 103", "subscribe 3 10 3 200", "subscribe 3 10 3 103"],
         expect![[r#"
             re-register 3 200 -> nothing
             subscribe 3 10 3 103 -> nothing
@@ -747,13 +648,6 @@ fn subscription_from_an_earlier_stream_is_rejected() {
     // Broker 3 has reset its corrupt log since stream 1. After a restart its stream numbers start from 0.
     check(
         page_cache(10, &[1, 2]),
-        &[
-            "subscribe 3 0 -1 103 2",
-            "unsubscribe 3",
-            "subscribe 3 10 3 103 1",
-            "re-register 3 200",
-            "subscribe 3 10 3 200 0",
-        ],
         expect![[r#"
             subscribe 3 0 -1 103 2 -> nothing
             unsubscribe 3 -> nothing
@@ -769,14 +663,6 @@ fn retried_proposal_keeps_the_original_broker_epoch() {
     // Broker 3 loses its disk while the proposal is unanswered. The retry must not admit its new incarnation.
     check(
         page_cache(10, &[1, 2]),
-        &[
-            "subscribe 3 10 3",
-            "re-register 3 200",
-            "subscribe 3 0 -1 200",
-            "rejected REQUEST_TIMED_OUT",
-            "rejected INELIGIBLE_REPLICA",
-            "ack 3 10 10",
-        ],
         expect![[r#"
             subscribe 3 10 3 -> propose [1@101 2@102 3@103] at partition epoch 1
             re-register 3 200 -> nothing
@@ -792,16 +678,6 @@ fn retried_proposal_keeps_the_original_broker_epoch() {
 fn leader_without_followers_commits_nothing() {
     check(
         page_cache(10, &[1, 2, 3]),
-        &[
-            "append-to 20",
-            "flush-to 20",
-            "acks-all? 20",
-            "wait 101",
-            "rejected FENCED_LEADER_EPOCH",
-            "acks-all? 20",
-            "wait 1000",
-            "acks-all? 20",
-        ],
         expect![[r#"
             append-to 20 -> nothing
             flush-to 20 -> nothing
@@ -820,7 +696,6 @@ fn leader_without_followers_commits_nothing() {
 fn new_leader_waits_one_session_for_a_possible_former_leader() {
     check(
         Scenario::new(Durability::PageCache, 10, &[1, 2, 3], 300),
-        &["subscribe 2 10 3", "append-to 20", "ack 2 20 20", "wait 200", "wait 100", "wait 1", "image 1 2"],
         expect![[r#"
             subscribe 2 10 3 -> nothing
             append-to 20 -> nothing
@@ -837,17 +712,6 @@ fn new_leader_waits_one_session_for_a_possible_former_leader() {
 fn min_isr_is_checked_before_the_append_and_before_the_response() {
     check(
         page_cache(10, &[1, 2]),
-        &[
-            "produce?",
-            "subscribe 2 10 3",
-            "append-to 20",
-            "ack 2 20 20",
-            "acks-all? 20",
-            "fence 2",
-            "image 1",
-            "produce?",
-            "acks-all? 20",
-        ],
         expect![[r#"
             produce? -> yes
             subscribe 2 10 3 -> nothing
@@ -880,10 +744,8 @@ fn new_leader_waits_for_a_stopping_broker_that_may_still_lead() {
         brokers.get_mut(&BrokerId(3)).expect("one of three").in_controlled_shutdown = true;
         Scenario::with_brokers(brokers, Durability::PageCache, 10, &[1, 2], 500)
     };
-    let lines = |last| ["subscribe 2 10 5", "append-to 20", "ack 2 20 20", "wait 400", last];
     check(
         stopping(),
-        &lines("subscribe 3 10 5"),
         expect![[r#"
         subscribe 2 10 5 -> nothing
         append-to 20 -> nothing
@@ -894,7 +756,6 @@ fn new_leader_waits_for_a_stopping_broker_that_may_still_lead() {
     );
     check(
         stopping(),
-        &lines("fence 3"),
         expect![[r#"
         subscribe 2 10 5 -> nothing
         append-to 20 -> nothing
@@ -905,7 +766,6 @@ fn new_leader_waits_for_a_stopping_broker_that_may_still_lead() {
     );
     check(
         stopping(),
-        &lines("wait 101"),
         expect![[r#"
         subscribe 2 10 5 -> nothing
         append-to 20 -> nothing
@@ -921,17 +781,6 @@ fn new_leader_waits_for_a_stopping_broker_that_may_still_lead() {
 fn reassigned_replica_leaves_the_isr_after_it_subscribes() {
     check(
         page_cache(10, &[1, 3]),
-        &[
-            "removing 3",
-            "subscribe 2 10 5",
-            "image 1 2 3",
-            "append-to 20",
-            "ack 2 20 20",
-            "subscribe 3 10 5",
-            "image 1 2",
-            "ack 2 20 20",
-            "ack 3 20 20",
-        ],
         expect![[r#"
             removing 3 -> nothing
             subscribe 2 10 5 -> propose [1@101 2@102 3@103] at partition epoch 2
@@ -951,18 +800,6 @@ fn reassigned_replica_leaves_the_isr_after_it_subscribes() {
 fn a_reassigned_leader_expands_the_isr_once_every_successor_has_its_records() {
     check(
         page_cache(10, &[1, 2]),
-        &[
-            "subscribe 2 10 5",
-            "append-to 20",
-            "departure planned",
-            "handing-over?",
-            "subscribe 3 20 5",
-            "handing-over?",
-            "append-to 30",
-            "ack 2 20 20",
-            "rejected NEW_LEADER_ELECTED",
-            "handing-over?",
-        ],
         expect![[r#"
             subscribe 2 10 5 -> nothing
             append-to 20 -> nothing
@@ -983,7 +820,6 @@ fn a_reassigned_leader_expands_the_isr_once_every_successor_has_its_records() {
 fn a_reassigned_leader_confirms_its_isr_once_every_successor_has_its_records() {
     check(
         page_cache(10, &[1, 2]),
-        &["subscribe 2 10 5", "append-to 20", "departure due", "handing-over?", "ack 2 20 20"],
         expect![[r#"
             subscribe 2 10 5 -> nothing
             append-to 20 -> nothing
@@ -998,15 +834,6 @@ fn a_reassigned_leader_confirms_its_isr_once_every_successor_has_its_records() {
 fn a_rejected_confirmation_keeps_acks_waiting_and_holds_up_no_other_isr_change() {
     check(
         page_cache(10, &[1, 2]),
-        &[
-            "subscribe 2 10 5",
-            "departure due",
-            "rejected OPERATION_NOT_ATTEMPTED",
-            "append-to 20",
-            "wait 10",
-            "handing-over?",
-            "wait 91",
-        ],
         expect![[r#"
             subscribe 2 10 5 -> nothing
             departure due -> propose [1@101 2@102] at partition epoch 2
@@ -1023,16 +850,6 @@ fn a_rejected_confirmation_keeps_acks_waiting_and_holds_up_no_other_isr_change()
 fn a_lagging_successor_leaves_the_isr_before_a_reassigned_leader_expands_it() {
     check(
         page_cache(10, &[1, 2]),
-        &[
-            "subscribe 2 10 5",
-            "append-to 20",
-            "departure planned",
-            "subscribe 3 20 5",
-            "wait 101",
-            "image 1",
-            "image 1 3",
-            "handing-over?",
-        ],
         expect![[r#"
             subscribe 2 10 5 -> nothing
             append-to 20 -> nothing
@@ -1050,19 +867,6 @@ fn a_lagging_successor_leaves_the_isr_before_a_reassigned_leader_expands_it() {
 fn a_leader_waits_only_for_the_chosen_successor_and_only_while_the_plan_lasts() {
     check(
         page_cache(10, &[1, 2, 3]),
-        &[
-            "subscribe 2 10 5",
-            "subscribe 3 10 5",
-            "append-to 20",
-            "departure to 3",
-            "handing-over?",
-            "departure none",
-            "handing-over?",
-            "append-to 30",
-            "departure to 2",
-            "ack 3 30 30",
-            "departure to 3",
-        ],
         expect![[r#"
             subscribe 2 10 5 -> nothing
             subscribe 3 10 5 -> nothing
@@ -1083,21 +887,6 @@ fn a_leader_waits_only_for_the_chosen_successor_and_only_while_the_plan_lasts() 
 fn a_stopping_leader_knows_which_followers_have_its_records() {
     check(
         page_cache(10, &[1, 2, 3]),
-        &[
-            "subscribe 2 10 5",
-            "subscribe 3 10 5",
-            "append-to 20",
-            "ack 3 15 15",
-            "stop",
-            "append-to 30",
-            "ack 2 20 20",
-            "stop",
-            "ack 3 20 20",
-            "stop",
-            "image 1 2 3",
-            "wait 1",
-            "handing-over?",
-        ],
         expect![[r#"
             subscribe 2 10 5 -> nothing
             subscribe 3 10 5 -> nothing
@@ -1120,7 +909,6 @@ fn a_stopping_leader_knows_which_followers_have_its_records() {
 fn a_stopping_leader_without_in_sync_followers_waits_for_a_running_eligible_replica() {
     check(
         page_cache(10, &[1]),
-        &["append-to 20", "stop", "candidates 2", "stop", "fence 2", "stop"],
         expect![[r#"
         append-to 20 -> nothing
         stop -> Any
@@ -1174,7 +962,6 @@ fn follower_truncates_an_epoch_that_the_leader_does_not_know() {
 fn reset_replica_cannot_subscribe_while_a_proposal_includes_it() {
     check(
         page_cache(10, &[1, 2]),
-        &["subscribe 3 10 5", "subscribe 3 0 -1", "rejected INELIGIBLE_REPLICA", "subscribe 3 0 -1", "wait 1"],
         expect![[r#"
             subscribe 3 10 5 -> propose [1@101 2@102 3@103] at partition epoch 1
             subscribe 3 0 -1 -> REPLICA_NOT_AVAILABLE: broker 3 has lost records since it was proposed for the ISR
@@ -1210,30 +997,6 @@ fn epoch_whose_first_records_were_compacted_does_not_diverge() {
 fn low_watermark_waits_for_every_replica_on_a_live_broker() {
     check(
         page_cache(10, &[1, 2]),
-        &[
-            "low-watermark? 7",
-            "subscribe 2 10 5",
-            "low-watermark? 7",
-            "subscribe 3 10 5",
-            "low-watermark? 7",
-            "starts 2 7",
-            "low-watermark? 7",
-            "starts 3 9",
-            "low-watermark? 7",
-            "low-watermark? 8",
-            "starts 3 4",
-            "low-watermark? 7",
-            // Its log start offset still counts after its stream breaks, until it is fenced.
-            "unsubscribe 3",
-            "low-watermark? 7",
-            "fence 3",
-            "low-watermark? 7",
-            "unfence 3",
-            // A new incarnation reports its own log start offset.
-            "subscribe 3 0 -1 200",
-            "low-watermark? 7",
-            "starts 4 7",
-        ],
         expect![[r#"
             low-watermark? 7 -> None
             subscribe 2 10 5 -> nothing
@@ -1247,11 +1010,13 @@ fn low_watermark_waits_for_every_replica_on_a_live_broker() {
             low-watermark? 8 -> Some(Offset(7))
             starts 3 4 -> nothing
             low-watermark? 7 -> Some(Offset(4))
+            // Its log start offset still counts after its stream breaks, until it is fenced.
             unsubscribe 3 -> nothing
             low-watermark? 7 -> Some(Offset(4))
             fence 3 -> nothing
             low-watermark? 7 -> Some(Offset(7))
             unfence 3 -> nothing
+            // A new incarnation reports its own log start offset.
             subscribe 3 0 -1 200 -> nothing
             low-watermark? 7 -> Some(Offset(0))
             starts 4 7 -> UNKNOWN_LEADER_EPOCH: broker 4 does not host a replica of this partition
@@ -1264,16 +1029,6 @@ fn low_watermark_waits_for_every_replica_on_a_live_broker() {
 fn low_watermark_waits_for_a_fenced_elr_member() {
     check(
         page_cache(10, &[1]),
-        &[
-            "subscribe 2 10 5",
-            "starts 2 7",
-            "subscribe 3 10 5",
-            "starts 3 4",
-            "fence 3",
-            "low-watermark? 7",
-            "candidates 3",
-            "low-watermark? 7",
-        ],
         expect![[r#"
             subscribe 2 10 5 -> propose [1@101 2@102] at partition epoch 1
             starts 2 7 -> nothing
@@ -1292,7 +1047,6 @@ fn low_watermark_waits_for_a_fenced_elr_member() {
 fn rejected_proposal_is_repeated_only_at_the_next_tick() {
     check(
         page_cache(10, &[1, 2]),
-        &["subscribe 2 10 5", "subscribe 3 10 5", "image 1 2", "rejected-late INELIGIBLE_REPLICA", "wait 10"],
         expect![[r#"
             subscribe 2 10 5 -> nothing
             subscribe 3 10 5 -> propose [1@101 2@102 3@103] at partition epoch 1
@@ -1308,7 +1062,6 @@ fn rejected_proposal_is_repeated_only_at_the_next_tick() {
 fn consumer_is_not_sent_to_a_follower_whose_log_starts_later() {
     check(
         page_cache(10, &[1, 2]),
-        &["subscribe 2 10 5", "starts 2 7", "readable-at? 6", "readable-at? 7", "readable-at? 10", "readable-at? 11"],
         expect![[r#"
             subscribe 2 10 5 -> nothing
             starts 2 7 -> nothing
@@ -1325,23 +1078,6 @@ fn consumer_is_not_sent_to_a_follower_whose_log_starts_later() {
 fn replicated_offset_is_zero_until_every_follower_has_subscribed() {
     check(
         page_cache(10, &[1, 2]),
-        &[
-            "subscribe 2 10 5",
-            "replicated?",
-            "subscribe 3 4 5",
-            "replicated?",
-            "ack 3 10 7",
-            "replicated?",
-            // The follower counts however long it is down.
-            "unsubscribe 3",
-            "fence 3",
-            "append-to 20",
-            "ack 2 20 20",
-            "replicated?",
-            "unfence 3",
-            "subscribe 3 0 -1 200",
-            "replicated?",
-        ],
         expect![[r#"
             subscribe 2 10 5 -> nothing
             replicated? -> Offset(0)
@@ -1349,6 +1085,7 @@ fn replicated_offset_is_zero_until_every_follower_has_subscribed() {
             replicated? -> Offset(4)
             ack 3 10 7 -> propose [1@101 2@102 3@103] at partition epoch 1
             replicated? -> Offset(7)
+            // The follower counts however long it is down.
             unsubscribe 3 -> nothing
             fence 3 -> nothing
             append-to 20 -> nothing
@@ -1366,15 +1103,6 @@ fn replicated_offset_is_zero_until_every_follower_has_subscribed() {
 fn follower_joins_only_after_reaching_the_log_start_offset() {
     check(
         page_cache(10, &[1, 2]),
-        &[
-            "subscribe 2 10 5",
-            "delete-to 7",
-            "subscribe 3 10 5",
-            "starts 3 6",
-            "ack 3 10 10",
-            "starts 3 7",
-            "ack 3 10 10",
-        ],
         expect![[r#"
             subscribe 2 10 5 -> nothing
             delete-to 7 -> nothing
@@ -1391,7 +1119,6 @@ fn follower_joins_only_after_reaching_the_log_start_offset() {
 fn flush_mode_commits_only_what_every_isr_member_has_flushed() {
     check(
         flush(10, &[1, 2]),
-        &["fence 3", "subscribe 2 10 3", "append-to 20", "ack 2 20 10", "flush-to 15", "ack 2 20 20", "flush-to 20"],
         expect![[r#"
             fence 3 -> nothing
             subscribe 2 10 3 -> nothing
@@ -1408,7 +1135,6 @@ fn flush_mode_commits_only_what_every_isr_member_has_flushed() {
 fn follower_of_an_idle_partition_stays_in_sync() {
     check(
         page_cache(10, &[1, 2]),
-        &["fence 3", "subscribe 2 10 3", "wait 10000", "append-to 12", "wait 50", "ack 2 11 11", "wait 51", "wait 100"],
         expect![[r#"
             fence 3 -> nothing
             subscribe 2 10 3 -> nothing
@@ -1426,20 +1152,6 @@ fn follower_of_an_idle_partition_stays_in_sync() {
 fn follower_that_keeps_up_under_load_stays_in_sync() {
     check(
         page_cache(10, &[1, 2]),
-        &[
-            "fence 3",
-            "subscribe 2 10 3",
-            "append-to 20",
-            "wait 40",
-            "append-to 30",
-            "ack 2 20 20",
-            "wait 40",
-            "append-to 40",
-            "ack 2 30 30",
-            "wait 40",
-            "wait 40",
-            "wait 40",
-        ],
         expect![[r#"
             fence 3 -> nothing
             subscribe 2 10 3 -> nothing
@@ -1461,7 +1173,6 @@ fn follower_that_keeps_up_under_load_stays_in_sync() {
 fn invalid_acknowledgements_are_rejected() {
     check(
         page_cache(10, &[1, 2]),
-        &["subscribe 2 10 7", "subscribe 2 10 3", "ack 2 11 11", "ack 2 9 10", "ack 3 10 10"],
         expect![[r#"
             subscribe 2 10 7 -> out of range 0..10
             subscribe 2 10 3 -> nothing

@@ -10,430 +10,269 @@ use crate::controller::world::{World, check};
 /// broker with the truncated log returned first.
 #[test]
 fn a_truncated_log_is_not_elected_while_other_members_may_return() {
-    check(
-        "
+    check(expect![[r#"
         up 1 2 3
-        create t on=1,2,3 min.insync.replicas=3
+        create t on=1,2,3 min.insync.replicas=3 -> 1x3
+            t-0: 1,2,3 leader 1 epoch 0 isr 1,2,3
         down 1
+            t-0: 1,2,3 leader 2 epoch 1 isr 2,3 elr 1
         down 2
+            t-0: 1,2,3 leader 3 epoch 2 isr 3 elr 1,2
         down 3
-        register 1 run=2 previous=none
-        heartbeat 1 end=t-0:0:70
-        register 2 run=2 previous=none
-        heartbeat 2 end=t-0:0:100
-        heartbeat 1 end=t-0:0:70
-        register 3 run=2 previous=none
-        heartbeat 3
-        heartbeat 2 end=t-0:0:100
-        heartbeat 1 end=t-0:0:70
-        heartbeat 3 end=t-0:0:100
-        isr t-0 2,3
-        isr t-0 2,3,1
-        ",
-        expect![[r#"
-            up 1 2 3
-            create t on=1,2,3 min.insync.replicas=3 -> 1x3
-                t-0: 1,2,3 leader 1 epoch 0 isr 1,2,3
-            down 1
-                t-0: 1,2,3 leader 2 epoch 1 isr 2,3 elr 1
-            down 2
-                t-0: 1,2,3 leader 3 epoch 2 isr 3 elr 1,2
-            down 3
-                t-0: 1,2,3 no leader, epoch 3 isr - elr 1,2,3 last leader 3
-            register 1 run=2 previous=none -> epoch 12
-                t-0: 1,2,3 no leader, epoch 3 isr - elr 2,3 last known elr 1 last leader 3
-            heartbeat 1 end=t-0:0:70 -> unfenced
-            register 2 run=2 previous=none -> epoch 14
-                t-0: 1,2,3 no leader, epoch 3 isr - elr 3 last known elr 2,1 last leader 3
-            heartbeat 2 end=t-0:0:100 -> unfenced
-            heartbeat 1 end=t-0:0:70 -> unfenced
-            register 3 run=2 previous=none -> epoch 16
-                t-0: 1,2,3 no leader, epoch 3 isr - last known elr 3,2,1 last leader 3
-            heartbeat 3 -> unfenced
-            heartbeat 2 end=t-0:0:100 -> unfenced
-            heartbeat 1 end=t-0:0:70 -> unfenced
-            heartbeat 3 end=t-0:0:100 -> unfenced
-                t-0: 1,2,3 leader 2 epoch 4 isr 2 last known elr 3,1
-            isr t-0 2,3 -> isr 2,3 at 8
-                t-0: 1,2,3 leader 2 epoch 4 isr 2,3 last known elr 1
-            isr t-0 2,3,1 -> isr 2,3,1 at 9
-                t-0: 1,2,3 leader 2 epoch 4 isr 2,3,1
-        "#]],
-    );
+            t-0: 1,2,3 no leader, epoch 3 isr - elr 1,2,3 last leader 3
+        register 1 run=2 previous=none -> epoch 12
+            t-0: 1,2,3 no leader, epoch 3 isr - elr 2,3 last known elr 1 last leader 3
+        heartbeat 1 end=t-0:0:70 -> unfenced
+        register 2 run=2 previous=none -> epoch 14
+            t-0: 1,2,3 no leader, epoch 3 isr - elr 3 last known elr 2,1 last leader 3
+        heartbeat 2 end=t-0:0:100 -> unfenced
+        heartbeat 1 end=t-0:0:70 -> unfenced
+        register 3 run=2 previous=none -> epoch 16
+            t-0: 1,2,3 no leader, epoch 3 isr - last known elr 3,2,1 last leader 3
+        heartbeat 3 -> unfenced
+        heartbeat 2 end=t-0:0:100 -> unfenced
+        heartbeat 1 end=t-0:0:70 -> unfenced
+        heartbeat 3 end=t-0:0:100 -> unfenced
+            t-0: 1,2,3 leader 2 epoch 4 isr 2 last known elr 3,1
+        isr t-0 2,3 -> isr 2,3 at 8
+            t-0: 1,2,3 leader 2 epoch 4 isr 2,3 last known elr 1
+        isr t-0 2,3,1 -> isr 2,3,1 at 9
+            t-0: 1,2,3 leader 2 epoch 4 isr 2,3,1
+    "#]]);
 }
 
 /// A clean shutdown loses no records.
 #[test]
 fn an_elr_member_is_elected_at_once_after_a_clean_shutdown() {
-    check(
-        "
+    check(expect![[r#"
         up 1 2 3
-        create t on=1,2,3 min.insync.replicas=3
+        create t on=1,2,3 min.insync.replicas=3 -> 1x3
+            t-0: 1,2,3 leader 1 epoch 0 isr 1,2,3
         down 1
+            t-0: 1,2,3 leader 2 epoch 1 isr 2,3 elr 1
         down 2
+            t-0: 1,2,3 leader 3 epoch 2 isr 3 elr 1,2
         down 3
-        register 1 run=2 previous=none
-        heartbeat 1 end=t-0:0:170
-        register 3 run=2 previous=clean
-        heartbeat 3
-        ",
-        expect![[r#"
-            up 1 2 3
-            create t on=1,2,3 min.insync.replicas=3 -> 1x3
-                t-0: 1,2,3 leader 1 epoch 0 isr 1,2,3
-            down 1
-                t-0: 1,2,3 leader 2 epoch 1 isr 2,3 elr 1
-            down 2
-                t-0: 1,2,3 leader 3 epoch 2 isr 3 elr 1,2
-            down 3
-                t-0: 1,2,3 no leader, epoch 3 isr - elr 1,2,3 last leader 3
-            register 1 run=2 previous=none -> epoch 12
-                t-0: 1,2,3 no leader, epoch 3 isr - elr 2,3 last known elr 1 last leader 3
-            heartbeat 1 end=t-0:0:170 -> unfenced
-            register 3 run=2 previous=clean -> epoch 14
-            heartbeat 3 -> unfenced
-                t-0: 1,2,3 leader 3 epoch 4 isr 3 elr 2 last known elr 1
-        "#]],
-    );
+            t-0: 1,2,3 no leader, epoch 3 isr - elr 1,2,3 last leader 3
+        register 1 run=2 previous=none -> epoch 12
+            t-0: 1,2,3 no leader, epoch 3 isr - elr 2,3 last known elr 1 last leader 3
+        heartbeat 1 end=t-0:0:170 -> unfenced
+        register 3 run=2 previous=clean -> epoch 14
+        heartbeat 3 -> unfenced
+            t-0: 1,2,3 leader 3 epoch 4 isr 3 elr 2 last known elr 1
+    "#]]);
 }
 
 #[test]
 fn a_higher_leader_epoch_outranks_a_longer_log() {
-    check(
-        "
+    check(expect![[r#"
         up 1 2
-        create t on=1,2 min.insync.replicas=2
-        config topic:t min.insync.replicas=1
+        create t on=1,2 min.insync.replicas=2 -> 1x2
+            t-0: 1,2 leader 1 epoch 0 isr 1,2
+        config topic:t min.insync.replicas=1 -> min.insync.replicas=1
         down 1
+            t-0: 1,2 leader 2 epoch 1 isr 2
         up 1
-        isr t-0 2,1
-        config topic:t min.insync.replicas=2
+        isr t-0 2,1 -> isr 2,1 at 3
+            t-0: 1,2 leader 2 epoch 1 isr 2,1
+        config topic:t min.insync.replicas=2 -> min.insync.replicas=2
         down 1
+            t-0: 1,2 leader 2 epoch 1 isr 2 elr 1
         down 2
-        register 1 run=3 previous=none
-        heartbeat 1 end=t-0:0:100
-        register 2 run=2 previous=none
-        heartbeat 2 end=t-0:1:90
-        ",
-        expect![[r#"
-            up 1 2
-            create t on=1,2 min.insync.replicas=2 -> 1x2
-                t-0: 1,2 leader 1 epoch 0 isr 1,2
-            config topic:t min.insync.replicas=1 -> min.insync.replicas=1
-            down 1
-                t-0: 1,2 leader 2 epoch 1 isr 2
-            up 1
-            isr t-0 2,1 -> isr 2,1 at 3
-                t-0: 1,2 leader 2 epoch 1 isr 2,1
-            config topic:t min.insync.replicas=2 -> min.insync.replicas=2
-            down 1
-                t-0: 1,2 leader 2 epoch 1 isr 2 elr 1
-            down 2
-                t-0: 1,2 no leader, epoch 2 isr - elr 1,2 last leader 2
-            register 1 run=3 previous=none -> epoch 16
-                t-0: 1,2 no leader, epoch 2 isr - elr 2 last known elr 1 last leader 2
-            heartbeat 1 end=t-0:0:100 -> unfenced
-            register 2 run=2 previous=none -> epoch 18
-                t-0: 1,2 no leader, epoch 2 isr - last known elr 2,1 last leader 2
-            heartbeat 2 end=t-0:1:90 -> unfenced
-                t-0: 1,2 leader 2 epoch 3 isr 2 last known elr 1
-        "#]],
-    );
+            t-0: 1,2 no leader, epoch 2 isr - elr 1,2 last leader 2
+        register 1 run=3 previous=none -> epoch 16
+            t-0: 1,2 no leader, epoch 2 isr - elr 2 last known elr 1 last leader 2
+        heartbeat 1 end=t-0:0:100 -> unfenced
+        register 2 run=2 previous=none -> epoch 18
+            t-0: 1,2 no leader, epoch 2 isr - last known elr 2,1 last leader 2
+        heartbeat 2 end=t-0:1:90 -> unfenced
+            t-0: 1,2 leader 2 epoch 3 isr 2 last known elr 1
+    "#]]);
 }
 
 /// No CRC covers a batch's leader epoch, so a bit in it may have flipped.
 #[test]
 fn a_last_epoch_that_was_never_assigned_is_ignored() {
-    check(
-        "
+    check(expect![[r#"
         up 1 2
-        create t on=1,2 min.insync.replicas=2
+        create t on=1,2 min.insync.replicas=2 -> 1x2
+            t-0: 1,2 leader 1 epoch 0 isr 1,2
         down 1
+            t-0: 1,2 leader 2 epoch 1 isr 2 elr 1
         down 2
-        register 1 run=2 previous=none
-        heartbeat 1 end=t-0:1073741824:90
-        register 2 run=2 previous=none
-        heartbeat 2 end=t-0:0:100
-        ",
-        expect![[r#"
-            up 1 2
-            create t on=1,2 min.insync.replicas=2 -> 1x2
-                t-0: 1,2 leader 1 epoch 0 isr 1,2
-            down 1
-                t-0: 1,2 leader 2 epoch 1 isr 2 elr 1
-            down 2
-                t-0: 1,2 no leader, epoch 2 isr - elr 1,2 last leader 2
-            register 1 run=2 previous=none -> epoch 9
-                t-0: 1,2 no leader, epoch 2 isr - elr 2 last known elr 1 last leader 2
-            heartbeat 1 end=t-0:1073741824:90 -> unfenced
-            register 2 run=2 previous=none -> epoch 11
-                t-0: 1,2 no leader, epoch 2 isr - last known elr 2,1 last leader 2
-            heartbeat 2 end=t-0:0:100 -> unfenced
-                t-0: 1,2 leader 2 epoch 3 isr 2 last known elr 1
-        "#]],
-    );
+            t-0: 1,2 no leader, epoch 2 isr - elr 1,2 last leader 2
+        register 1 run=2 previous=none -> epoch 9
+            t-0: 1,2 no leader, epoch 2 isr - elr 2 last known elr 1 last leader 2
+        heartbeat 1 end=t-0:1073741824:90 -> unfenced
+        register 2 run=2 previous=none -> epoch 11
+            t-0: 1,2 no leader, epoch 2 isr - last known elr 2,1 last leader 2
+        heartbeat 2 end=t-0:0:100 -> unfenced
+            t-0: 1,2 leader 2 epoch 3 isr 2 last known elr 1
+    "#]]);
 }
 
 /// A wiped or failed log will not return with any records.
 #[test]
 fn the_election_does_not_wait_for_a_lost_log() {
-    check(
-        "
+    check(expect![[r#"
         up 1 2 3
-        create t on=1,2,3 min.insync.replicas=3
+        create t on=1,2,3 min.insync.replicas=3 -> 1x3
+            t-0: 1,2,3 leader 1 epoch 0 isr 1,2,3
         down 1
+            t-0: 1,2,3 leader 2 epoch 1 isr 2,3 elr 1
         down 2
+            t-0: 1,2,3 leader 3 epoch 2 isr 3 elr 1,2
         down 3
-        register 1 run=2 previous=none
-        heartbeat 1 end=t-0:0:100
-        register 2 run=2 previous=none
-        heartbeat 2 end=t-0:0:100
-        register 3 run=2 wiped
-        heartbeat 2 offline=t-0
-        ",
-        expect![[r#"
-            up 1 2 3
-            create t on=1,2,3 min.insync.replicas=3 -> 1x3
-                t-0: 1,2,3 leader 1 epoch 0 isr 1,2,3
-            down 1
-                t-0: 1,2,3 leader 2 epoch 1 isr 2,3 elr 1
-            down 2
-                t-0: 1,2,3 leader 3 epoch 2 isr 3 elr 1,2
-            down 3
-                t-0: 1,2,3 no leader, epoch 3 isr - elr 1,2,3 last leader 3
-            register 1 run=2 previous=none -> epoch 12
-                t-0: 1,2,3 no leader, epoch 3 isr - elr 2,3 last known elr 1 last leader 3
-            heartbeat 1 end=t-0:0:100 -> unfenced
-            register 2 run=2 previous=none -> epoch 14
-                t-0: 1,2,3 no leader, epoch 3 isr - elr 3 last known elr 2,1 last leader 3
-            heartbeat 2 end=t-0:0:100 -> unfenced
-            register 3 run=2 wiped -> epoch 16
-                t-0: 1,2,3 leader 1 epoch 4 isr 1 last known elr 2
-            heartbeat 2 offline=t-0 -> unfenced
-                t-0: 1,2,3 leader 1 epoch 4 isr 1
-        "#]],
-    );
+            t-0: 1,2,3 no leader, epoch 3 isr - elr 1,2,3 last leader 3
+        register 1 run=2 previous=none -> epoch 12
+            t-0: 1,2,3 no leader, epoch 3 isr - elr 2,3 last known elr 1 last leader 3
+        heartbeat 1 end=t-0:0:100 -> unfenced
+        register 2 run=2 previous=none -> epoch 14
+            t-0: 1,2,3 no leader, epoch 3 isr - elr 3 last known elr 2,1 last leader 3
+        heartbeat 2 end=t-0:0:100 -> unfenced
+        register 3 run=2 wiped -> epoch 16
+            t-0: 1,2,3 leader 1 epoch 4 isr 1 last known elr 2
+        heartbeat 2 offline=t-0 -> unfenced
+            t-0: 1,2,3 leader 1 epoch 4 isr 1
+    "#]]);
 }
 
 #[test]
 fn log_ends_from_an_earlier_leader_epoch_or_incarnation_are_ignored() {
-    check(
-        "
+    check(expect![[r#"
         up 1 2
-        create t on=1,2 min.insync.replicas=2
+        create t on=1,2 min.insync.replicas=2 -> 1x2
+            t-0: 1,2 leader 1 epoch 0 isr 1,2
         down 1
+            t-0: 1,2 leader 2 epoch 1 isr 2 elr 1
         down 2
-        register 1 run=2 previous=none
-        register 2 run=2 previous=none
-        heartbeat 1 end=t-0:0:100
-        heartbeat 2 end=t-0:0:90
+            t-0: 1,2 no leader, epoch 2 isr - elr 1,2 last leader 2
+        register 1 run=2 previous=none -> epoch 9
+            t-0: 1,2 no leader, epoch 2 isr - elr 2 last known elr 1 last leader 2
+        register 2 run=2 previous=none -> epoch 10
+            t-0: 1,2 no leader, epoch 2 isr - last known elr 2,1 last leader 2
+        heartbeat 1 end=t-0:0:100 -> unfenced
+        heartbeat 2 end=t-0:0:90 -> unfenced
+            t-0: 1,2 leader 1 epoch 3 isr 1 last known elr 2
         down 1
-        register 1 run=3 previous=none
-        heartbeat 1 end=t-0:1:100
-        heartbeat 2 end=t-0:0:90:1
-        heartbeat 2 end=t-0:1:95
+            t-0: 1,2 no leader, epoch 4 isr - elr 1 last known elr 2 last leader 1
+        register 1 run=3 previous=none -> epoch 14
+            t-0: 1,2 no leader, epoch 4 isr - last known elr 1,2 last leader 1
+        heartbeat 1 end=t-0:1:100 -> unfenced
+        heartbeat 2 end=t-0:0:90:1 -> unfenced
+        heartbeat 2 end=t-0:1:95 -> unfenced
+            t-0: 1,2 leader 1 epoch 5 isr 1 last known elr 2
         down 1
+            t-0: 1,2 no leader, epoch 6 isr - elr 1 last known elr 2 last leader 1
         down 2
-        register 1 run=4 previous=none
-        register 2 run=3 previous=none
-        heartbeat 2 end=t-0:1:95
-        register 2 run=4 previous=none
-        heartbeat 1 end=t-0:1:100
-        heartbeat 2 end=t-0:1:94
-        ",
-        expect![[r#"
-            up 1 2
-            create t on=1,2 min.insync.replicas=2 -> 1x2
-                t-0: 1,2 leader 1 epoch 0 isr 1,2
-            down 1
-                t-0: 1,2 leader 2 epoch 1 isr 2 elr 1
-            down 2
-                t-0: 1,2 no leader, epoch 2 isr - elr 1,2 last leader 2
-            register 1 run=2 previous=none -> epoch 9
-                t-0: 1,2 no leader, epoch 2 isr - elr 2 last known elr 1 last leader 2
-            register 2 run=2 previous=none -> epoch 10
-                t-0: 1,2 no leader, epoch 2 isr - last known elr 2,1 last leader 2
-            heartbeat 1 end=t-0:0:100 -> unfenced
-            heartbeat 2 end=t-0:0:90 -> unfenced
-                t-0: 1,2 leader 1 epoch 3 isr 1 last known elr 2
-            down 1
-                t-0: 1,2 no leader, epoch 4 isr - elr 1 last known elr 2 last leader 1
-            register 1 run=3 previous=none -> epoch 14
-                t-0: 1,2 no leader, epoch 4 isr - last known elr 1,2 last leader 1
-            heartbeat 1 end=t-0:1:100 -> unfenced
-            heartbeat 2 end=t-0:0:90:1 -> unfenced
-            heartbeat 2 end=t-0:1:95 -> unfenced
-                t-0: 1,2 leader 1 epoch 5 isr 1 last known elr 2
-            down 1
-                t-0: 1,2 no leader, epoch 6 isr - elr 1 last known elr 2 last leader 1
-            down 2
-            register 1 run=4 previous=none -> epoch 19
-                t-0: 1,2 no leader, epoch 6 isr - last known elr 1,2 last leader 1
-            register 2 run=3 previous=none -> epoch 20
-            heartbeat 2 end=t-0:1:95 -> unfenced
-            register 2 run=4 previous=none -> DUPLICATE_BROKER_REGISTRATION
-            heartbeat 1 end=t-0:1:100 -> unfenced
-                t-0: 1,2 leader 1 epoch 7 isr 1 last known elr 2
-            heartbeat 2 end=t-0:1:94 -> unfenced
-        "#]],
-    );
+        register 1 run=4 previous=none -> epoch 19
+            t-0: 1,2 no leader, epoch 6 isr - last known elr 1,2 last leader 1
+        register 2 run=3 previous=none -> epoch 20
+        heartbeat 2 end=t-0:1:95 -> unfenced
+        register 2 run=4 previous=none -> DUPLICATE_BROKER_REGISTRATION
+        heartbeat 1 end=t-0:1:100 -> unfenced
+            t-0: 1,2 leader 1 epoch 7 isr 1 last known elr 2
+        heartbeat 2 end=t-0:1:94 -> unfenced
+    "#]]);
 }
 
 #[test]
 fn a_new_controller_waits_for_log_ends_to_be_reported_again() {
-    check(
-        "
+    check(expect![[r#"
         up 1 2
-        create t on=1,2 min.insync.replicas=2
+        create t on=1,2 min.insync.replicas=2 -> 1x2
+            t-0: 1,2 leader 1 epoch 0 isr 1,2
         down 1
+            t-0: 1,2 leader 2 epoch 1 isr 2 elr 1
         down 2
-        register 1 run=2 previous=none
-        register 2 run=2 previous=none
-        heartbeat 1 end=t-0:0:100
+            t-0: 1,2 no leader, epoch 2 isr - elr 1,2 last leader 2
+        register 1 run=2 previous=none -> epoch 9
+            t-0: 1,2 no leader, epoch 2 isr - elr 2 last known elr 1 last leader 2
+        register 2 run=2 previous=none -> epoch 10
+            t-0: 1,2 no leader, epoch 2 isr - last known elr 2,1 last leader 2
+        heartbeat 1 end=t-0:0:100 -> unfenced
         controller
-        heartbeat 2 end=t-0:0:100
-        heartbeat 1 end=t-0:0:100
-        ",
-        expect![[r#"
-            up 1 2
-            create t on=1,2 min.insync.replicas=2 -> 1x2
-                t-0: 1,2 leader 1 epoch 0 isr 1,2
-            down 1
-                t-0: 1,2 leader 2 epoch 1 isr 2 elr 1
-            down 2
-                t-0: 1,2 no leader, epoch 2 isr - elr 1,2 last leader 2
-            register 1 run=2 previous=none -> epoch 9
-                t-0: 1,2 no leader, epoch 2 isr - elr 2 last known elr 1 last leader 2
-            register 2 run=2 previous=none -> epoch 10
-                t-0: 1,2 no leader, epoch 2 isr - last known elr 2,1 last leader 2
-            heartbeat 1 end=t-0:0:100 -> unfenced
-            controller
-            heartbeat 2 end=t-0:0:100 -> unfenced
-            heartbeat 1 end=t-0:0:100 -> unfenced
-                t-0: 1,2 leader 1 epoch 3 isr 1 last known elr 2
-        "#]],
-    );
+        heartbeat 2 end=t-0:0:100 -> unfenced
+        heartbeat 1 end=t-0:0:100 -> unfenced
+            t-0: 1,2 leader 1 epoch 3 isr 1 last known elr 2
+    "#]]);
 }
 
 /// With a lower `min.insync.replicas`, the ISR can commit alone. Nothing changes while the ISR is still below it.
 #[test]
 fn the_last_known_elr_is_cleared_once_the_isr_can_commit_alone() {
-    check(
-        "
+    check(expect![[r#"
         up 1 2 3
-        create t on=1,2,3 min.insync.replicas=3
+        create t on=1,2,3 min.insync.replicas=3 -> 1x3
+            t-0: 1,2,3 leader 1 epoch 0 isr 1,2,3
         down 2
+            t-0: 1,2,3 leader 1 epoch 0 isr 1,3 elr 2
         down 3
-        register 2 run=2 previous=none
-        register 3 run=2 previous=none
-        config topic:t min.insync.replicas=2
-        config topic:t min.insync.replicas=1
-        ",
-        expect![[r#"
-            up 1 2 3
-            create t on=1,2,3 min.insync.replicas=3 -> 1x3
-                t-0: 1,2,3 leader 1 epoch 0 isr 1,2,3
-            down 2
-                t-0: 1,2,3 leader 1 epoch 0 isr 1,3 elr 2
-            down 3
-                t-0: 1,2,3 leader 1 epoch 0 isr 1 elr 2,3
-            register 2 run=2 previous=none -> epoch 11
-                t-0: 1,2,3 leader 1 epoch 0 isr 1 elr 3 last known elr 2
-            register 3 run=2 previous=none -> epoch 12
-                t-0: 1,2,3 leader 1 epoch 0 isr 1 last known elr 3,2
-            config topic:t min.insync.replicas=2 -> min.insync.replicas=2
-            config topic:t min.insync.replicas=1 -> min.insync.replicas=1
-                t-0: 1,2,3 leader 1 epoch 0 isr 1
-        "#]],
-    );
+            t-0: 1,2,3 leader 1 epoch 0 isr 1 elr 2,3
+        register 2 run=2 previous=none -> epoch 11
+            t-0: 1,2,3 leader 1 epoch 0 isr 1 elr 3 last known elr 2
+        register 3 run=2 previous=none -> epoch 12
+            t-0: 1,2,3 leader 1 epoch 0 isr 1 last known elr 3,2
+        config topic:t min.insync.replicas=2 -> min.insync.replicas=2
+        config topic:t min.insync.replicas=1 -> min.insync.replicas=1
+            t-0: 1,2,3 leader 1 epoch 0 isr 1
+    "#]]);
 }
 
 /// A replica that once held every committed record more likely holds them than one that did not.
 #[test]
 fn an_unclean_election_prefers_the_most_up_to_date_last_known_member() {
-    check(
-        "
+    check(expect![[r#"
         up 1 2 3 4
-        create t on=1,2,3,4 min.insync.replicas=3
+        create t on=1,2,3,4 min.insync.replicas=3 -> 1x4
+            t-0: 1,2,3,4 leader 1 epoch 0 isr 1,2,3,4
         down 1
+            t-0: 1,2,3,4 leader 2 epoch 1 isr 2,3,4
         down 2
+            t-0: 1,2,3,4 leader 3 epoch 2 isr 3,4 elr 2
         down 3
+            t-0: 1,2,3,4 leader 4 epoch 3 isr 4 elr 2,3
         down 4
-        register 2 run=2 previous=none
-        heartbeat 2 end=t-0:1:90
-        register 3 run=2 previous=none
-        heartbeat 3 end=t-0:1:100
+            t-0: 1,2,3,4 no leader, epoch 4 isr - elr 2,3,4 last leader 4
+        register 2 run=2 previous=none -> epoch 16
+            t-0: 1,2,3,4 no leader, epoch 4 isr - elr 3,4 last known elr 2 last leader 4
+        heartbeat 2 end=t-0:1:90 -> unfenced
+        register 3 run=2 previous=none -> epoch 18
+            t-0: 1,2,3,4 no leader, epoch 4 isr - elr 4 last known elr 3,2 last leader 4
+        heartbeat 3 end=t-0:1:100 -> unfenced
         up 1
-        register 4 run=2 previous=none
-        elect unclean t-0
-        ",
-        expect![[r#"
-            up 1 2 3 4
-            create t on=1,2,3,4 min.insync.replicas=3 -> 1x4
-                t-0: 1,2,3,4 leader 1 epoch 0 isr 1,2,3,4
-            down 1
-                t-0: 1,2,3,4 leader 2 epoch 1 isr 2,3,4
-            down 2
-                t-0: 1,2,3,4 leader 3 epoch 2 isr 3,4 elr 2
-            down 3
-                t-0: 1,2,3,4 leader 4 epoch 3 isr 4 elr 2,3
-            down 4
-                t-0: 1,2,3,4 no leader, epoch 4 isr - elr 2,3,4 last leader 4
-            register 2 run=2 previous=none -> epoch 16
-                t-0: 1,2,3,4 no leader, epoch 4 isr - elr 3,4 last known elr 2 last leader 4
-            heartbeat 2 end=t-0:1:90 -> unfenced
-            register 3 run=2 previous=none -> epoch 18
-                t-0: 1,2,3,4 no leader, epoch 4 isr - elr 4 last known elr 3,2 last leader 4
-            heartbeat 3 end=t-0:1:100 -> unfenced
-            up 1
-            register 4 run=2 previous=none -> epoch 22
-                t-0: 1,2,3,4 no leader, epoch 4 isr - last known elr 4,3,2 last leader 4
-            elect unclean t-0 -> t-0 NONE
-                t-0: 1,2,3,4 leader 3 epoch 5 isr 3 recovering
-        "#]],
-    );
+        register 4 run=2 previous=none -> epoch 22
+            t-0: 1,2,3,4 no leader, epoch 4 isr - last known elr 4,3,2 last leader 4
+        elect unclean t-0 -> t-0 NONE
+            t-0: 1,2,3,4 leader 3 epoch 5 isr 3 recovering
+    "#]]);
 }
 
 /// In `flush` mode, every in-sync replica has the committed records on disk. One complete log may be a snapshot, but
 /// not two.
 #[test]
 fn two_complete_logs_do_not_wait_for_other_members() {
-    check(
-        "
+    check(expect![[r#"
         up 1 2 3
-        create t on=1,2,3 min.insync.replicas=3
+        create t on=1,2,3 min.insync.replicas=3 -> 1x3
+            t-0: 1,2,3 leader 1 epoch 0 isr 1,2,3
         down 1
+            t-0: 1,2,3 leader 2 epoch 1 isr 2,3 elr 1
         down 2
+            t-0: 1,2,3 leader 3 epoch 2 isr 3 elr 1,2
         down 3
-        register 1 run=2 previous=none
-        heartbeat 1 end=t-0:0:70
-        register 2 run=2 previous=none
-        heartbeat 2 end=t-0:0:100:complete
-        register 3 run=2 previous=none
-        heartbeat 1 end=t-0:0:70:complete
-        ",
-        expect![[r#"
-            up 1 2 3
-            create t on=1,2,3 min.insync.replicas=3 -> 1x3
-                t-0: 1,2,3 leader 1 epoch 0 isr 1,2,3
-            down 1
-                t-0: 1,2,3 leader 2 epoch 1 isr 2,3 elr 1
-            down 2
-                t-0: 1,2,3 leader 3 epoch 2 isr 3 elr 1,2
-            down 3
-                t-0: 1,2,3 no leader, epoch 3 isr - elr 1,2,3 last leader 3
-            register 1 run=2 previous=none -> epoch 12
-                t-0: 1,2,3 no leader, epoch 3 isr - elr 2,3 last known elr 1 last leader 3
-            heartbeat 1 end=t-0:0:70 -> unfenced
-            register 2 run=2 previous=none -> epoch 14
-                t-0: 1,2,3 no leader, epoch 3 isr - elr 3 last known elr 2,1 last leader 3
-            heartbeat 2 end=t-0:0:100:complete -> unfenced
-            register 3 run=2 previous=none -> epoch 16
-                t-0: 1,2,3 no leader, epoch 3 isr - last known elr 3,2,1 last leader 3
-            heartbeat 1 end=t-0:0:70:complete -> unfenced
-                t-0: 1,2,3 leader 2 epoch 4 isr 2 last known elr 3,1
-        "#]],
-    );
+            t-0: 1,2,3 no leader, epoch 3 isr - elr 1,2,3 last leader 3
+        register 1 run=2 previous=none -> epoch 12
+            t-0: 1,2,3 no leader, epoch 3 isr - elr 2,3 last known elr 1 last leader 3
+        heartbeat 1 end=t-0:0:70 -> unfenced
+        register 2 run=2 previous=none -> epoch 14
+            t-0: 1,2,3 no leader, epoch 3 isr - elr 3 last known elr 2,1 last leader 3
+        heartbeat 2 end=t-0:0:100:complete -> unfenced
+        register 3 run=2 previous=none -> epoch 16
+            t-0: 1,2,3 no leader, epoch 3 isr - last known elr 3,2,1 last leader 3
+        heartbeat 1 end=t-0:0:70:complete -> unfenced
+            t-0: 1,2,3 leader 2 epoch 4 isr 2 last known elr 3,1
+    "#]]);
 }
 
 /// The ELR member never returns. The controller waits a minute, because a disk that ignored flushes can look complete.
@@ -457,150 +296,92 @@ fn a_complete_log_is_elected_after_the_elr_is_absent_for_a_minute() {
 /// A new controller does not know how long the ELR member has been absent.
 #[test]
 fn a_new_controller_restarts_the_wait_for_the_elr() {
-    check(
-        "
+    check(expect![[r#"
         up 1 2
-        create t on=1,2 min.insync.replicas=2
+        create t on=1,2 min.insync.replicas=2 -> 1x2
+            t-0: 1,2 leader 1 epoch 0 isr 1,2
         down 1
+            t-0: 1,2 leader 2 epoch 1 isr 2 elr 1
         down 2
-        register 1 run=2 previous=none
-        heartbeat 1 end=t-0:0:100:complete
+            t-0: 1,2 no leader, epoch 2 isr - elr 1,2 last leader 2
+        register 1 run=2 previous=none -> epoch 9
+            t-0: 1,2 no leader, epoch 2 isr - elr 2 last known elr 1 last leader 2
+        heartbeat 1 end=t-0:0:100:complete -> unfenced
         away 59000
         controller
-        heartbeat 1 end=t-0:0:100:complete
+        heartbeat 1 end=t-0:0:100:complete -> unfenced
         away 59000
-        heartbeat 1 end=t-0:0:100:complete
+        heartbeat 1 end=t-0:0:100:complete -> unfenced
         wait 1000
-        ",
-        expect![[r#"
-            up 1 2
-            create t on=1,2 min.insync.replicas=2 -> 1x2
-                t-0: 1,2 leader 1 epoch 0 isr 1,2
-            down 1
-                t-0: 1,2 leader 2 epoch 1 isr 2 elr 1
-            down 2
-                t-0: 1,2 no leader, epoch 2 isr - elr 1,2 last leader 2
-            register 1 run=2 previous=none -> epoch 9
-                t-0: 1,2 no leader, epoch 2 isr - elr 2 last known elr 1 last leader 2
-            heartbeat 1 end=t-0:0:100:complete -> unfenced
-            away 59000
-            controller
-            heartbeat 1 end=t-0:0:100:complete -> unfenced
-            away 59000
-            heartbeat 1 end=t-0:0:100:complete -> unfenced
-            wait 1000
-                t-0: 1,2 leader 1 epoch 3 isr 1 elr 2
-        "#]],
-    );
+            t-0: 1,2 leader 1 epoch 3 isr 1 elr 2
+    "#]]);
 }
 
 /// The absent ELR member may hold records that the incomplete log has lost.
 #[test]
 fn an_incomplete_log_waits_for_the_elr_indefinitely() {
-    check(
-        "
+    check(expect![[r#"
         up 1 2
-        create t on=1,2 min.insync.replicas=2
+        create t on=1,2 min.insync.replicas=2 -> 1x2
+            t-0: 1,2 leader 1 epoch 0 isr 1,2
         down 1
+            t-0: 1,2 leader 2 epoch 1 isr 2 elr 1
         down 2
-        register 1 run=2 previous=none
-        heartbeat 1 end=t-0:0:100
+            t-0: 1,2 no leader, epoch 2 isr - elr 1,2 last leader 2
+        register 1 run=2 previous=none -> epoch 9
+            t-0: 1,2 no leader, epoch 2 isr - elr 2 last known elr 1 last leader 2
+        heartbeat 1 end=t-0:0:100 -> unfenced
         away 3600000
-        heartbeat 1 end=t-0:0:100
+        heartbeat 1 end=t-0:0:100 -> unfenced
         wait 1000
-        register 2 run=2 previous=none
-        heartbeat 2 end=t-0:0:99
-        ",
-        expect![[r#"
-            up 1 2
-            create t on=1,2 min.insync.replicas=2 -> 1x2
-                t-0: 1,2 leader 1 epoch 0 isr 1,2
-            down 1
-                t-0: 1,2 leader 2 epoch 1 isr 2 elr 1
-            down 2
-                t-0: 1,2 no leader, epoch 2 isr - elr 1,2 last leader 2
-            register 1 run=2 previous=none -> epoch 9
-                t-0: 1,2 no leader, epoch 2 isr - elr 2 last known elr 1 last leader 2
-            heartbeat 1 end=t-0:0:100 -> unfenced
-            away 3600000
-            heartbeat 1 end=t-0:0:100 -> unfenced
-            wait 1000
-            register 2 run=2 previous=none -> epoch 11
-                t-0: 1,2 no leader, epoch 2 isr - last known elr 2,1 last leader 2
-            heartbeat 2 end=t-0:0:99 -> unfenced
-                t-0: 1,2 leader 1 epoch 3 isr 1 last known elr 2
-        "#]],
-    );
+        register 2 run=2 previous=none -> epoch 11
+            t-0: 1,2 no leader, epoch 2 isr - last known elr 2,1 last leader 2
+        heartbeat 2 end=t-0:0:99 -> unfenced
+            t-0: 1,2 leader 1 epoch 3 isr 1 last known elr 2
+    "#]]);
 }
 
 /// With `min.insync.replicas=1`, the last ISR member is the only candidate, although the others may only have been
 /// fenced before it. Here one of its disks was replaced.
 #[test]
 fn a_sole_member_with_an_empty_log_loses_to_a_longer_log() {
-    check(
-        "
+    check(expect![[r#"
         up 1 2
-        register 3 disks=7,8
-        heartbeat 3
-        create t on=3,1,2
-        isr t-0 3
+        register 3 disks=7,8 -> epoch 6
+        heartbeat 3 -> unfenced
+        create t on=3,1,2 -> 1x3
+            t-0: 3,1,2 leader 3 epoch 0 isr 3,1,2
+        isr t-0 3 -> isr 3 at 1
+            t-0: 3,1,2 leader 3 epoch 0 isr 3
         down 3
-        register 3 run=2 previous=none disks=7,9
-        heartbeat 3
-        heartbeat 3 end=t-0:-1:0
-        heartbeat 1 end=t-0:0:90
-        heartbeat 2 end=t-0:0:100
-        ",
-        expect![[r#"
-            up 1 2
-            register 3 disks=7,8 -> epoch 6
-            heartbeat 3 -> unfenced
-            create t on=3,1,2 -> 1x3
-                t-0: 3,1,2 leader 3 epoch 0 isr 3,1,2
-            isr t-0 3 -> isr 3 at 1
-                t-0: 3,1,2 leader 3 epoch 0 isr 3
-            down 3
-                t-0: 3,1,2 no leader, epoch 1 isr - elr 3 last leader 3
-            register 3 run=2 previous=none disks=7,9 -> epoch 11
-                t-0: 3,1,2 no leader, epoch 1 isr - last known elr 3 last leader 3
-            heartbeat 3 -> unfenced
-            heartbeat 3 end=t-0:-1:0 -> unfenced
-            heartbeat 1 end=t-0:0:90 -> unfenced
-            heartbeat 2 end=t-0:0:100 -> unfenced
-                t-0: 3,1,2 leader 2 epoch 2 isr 2
-        "#]],
-    );
+            t-0: 3,1,2 no leader, epoch 1 isr - elr 3 last leader 3
+        register 3 run=2 previous=none disks=7,9 -> epoch 11
+            t-0: 3,1,2 no leader, epoch 1 isr - last known elr 3 last leader 3
+        heartbeat 3 -> unfenced
+        heartbeat 3 end=t-0:-1:0 -> unfenced
+        heartbeat 1 end=t-0:0:90 -> unfenced
+        heartbeat 2 end=t-0:0:100 -> unfenced
+            t-0: 3,1,2 leader 2 epoch 2 isr 2
+    "#]]);
 }
 
 #[test]
 fn a_sole_member_with_a_complete_log_is_compared_with_all_replicas() {
-    check(
-        "
+    check(expect![[r#"
         up 1 2 3
-        create t on=3,1,2
-        isr t-0 3
+        create t on=3,1,2 -> 1x3
+            t-0: 3,1,2 leader 3 epoch 0 isr 3,1,2
+        isr t-0 3 -> isr 3 at 1
+            t-0: 3,1,2 leader 3 epoch 0 isr 3
         down 3
-        register 3 run=2 previous=none
-        heartbeat 1 end=t-0:0:100
-        heartbeat 3 end=t-0:0:100:complete
-        heartbeat 2 end=t-0:0:100
-        ",
-        expect![[r#"
-            up 1 2 3
-            create t on=3,1,2 -> 1x3
-                t-0: 3,1,2 leader 3 epoch 0 isr 3,1,2
-            isr t-0 3 -> isr 3 at 1
-                t-0: 3,1,2 leader 3 epoch 0 isr 3
-            down 3
-                t-0: 3,1,2 no leader, epoch 1 isr - elr 3 last leader 3
-            register 3 run=2 previous=none -> epoch 11
-                t-0: 3,1,2 no leader, epoch 1 isr - last known elr 3 last leader 3
-            heartbeat 1 end=t-0:0:100 -> unfenced
-            heartbeat 3 end=t-0:0:100:complete -> unfenced
-            heartbeat 2 end=t-0:0:100 -> unfenced
-                t-0: 3,1,2 leader 3 epoch 2 isr 3
-        "#]],
-    );
+            t-0: 3,1,2 no leader, epoch 1 isr - elr 3 last leader 3
+        register 3 run=2 previous=none -> epoch 11
+            t-0: 3,1,2 no leader, epoch 1 isr - last known elr 3 last leader 3
+        heartbeat 1 end=t-0:0:100 -> unfenced
+        heartbeat 3 end=t-0:0:100:complete -> unfenced
+        heartbeat 2 end=t-0:0:100 -> unfenced
+            t-0: 3,1,2 leader 3 epoch 2 isr 3
+    "#]]);
 }
 
 /// The wait is bounded because the others may never return, and recovery truncates a torn, unacknowledged batch after
@@ -627,140 +408,88 @@ fn a_sole_member_with_an_incomplete_log_waits_a_minute_for_absent_replicas() {
 /// The last leader never returns, and the preferred replica has an empty log.
 #[test]
 fn an_unclean_election_elects_the_most_up_to_date_available_replica() {
-    check(
-        "
+    check(expect![[r#"
         up 1 2 3
-        create t on=1,2,3
+        create t on=1,2,3 -> 1x3
+            t-0: 1,2,3 leader 1 epoch 0 isr 1,2,3
         down 1
-        register 1 run=2 wiped
-        heartbeat 1
+            t-0: 1,2,3 leader 2 epoch 1 isr 2,3
+        register 1 run=2 wiped -> epoch 11
+        heartbeat 1 -> unfenced
         down 2
+            t-0: 1,2,3 leader 3 epoch 2 isr 3
         down 3
+            t-0: 1,2,3 no leader, epoch 3 isr - elr 3 last leader 3
         up 2
-        heartbeat 1 end=t-0:-1:0
-        heartbeat 2 end=t-0:0:100
-        elect unclean t-0
-        ",
-        expect![[r#"
-            up 1 2 3
-            create t on=1,2,3 -> 1x3
-                t-0: 1,2,3 leader 1 epoch 0 isr 1,2,3
-            down 1
-                t-0: 1,2,3 leader 2 epoch 1 isr 2,3
-            register 1 run=2 wiped -> epoch 11
-            heartbeat 1 -> unfenced
-            down 2
-                t-0: 1,2,3 leader 3 epoch 2 isr 3
-            down 3
-                t-0: 1,2,3 no leader, epoch 3 isr - elr 3 last leader 3
-            up 2
-            heartbeat 1 end=t-0:-1:0 -> unfenced
-            heartbeat 2 end=t-0:0:100 -> unfenced
-            elect unclean t-0 -> t-0 NONE
-                t-0: 1,2,3 leader 2 epoch 4 isr 2 recovering
-        "#]],
-    );
+        heartbeat 1 end=t-0:-1:0 -> unfenced
+        heartbeat 2 end=t-0:0:100 -> unfenced
+        elect unclean t-0 -> t-0 NONE
+            t-0: 1,2,3 leader 2 epoch 4 isr 2 recovering
+    "#]]);
 }
 
 /// The election does not wait for absent brokers, but loses as few records as possible.
 #[test]
 fn an_automatic_unclean_election_waits_for_all_available_replicas_to_report() {
-    check(
-        "
+    check(expect![[r#"
         up 1 2 3
-        create t on=3,1,2 unclean.leader.election.enable=true
-        isr t-0 3
+        create t on=3,1,2 unclean.leader.election.enable=true -> 1x3
+            t-0: 3,1,2 leader 3 epoch 0 isr 3,1,2
+        isr t-0 3 -> isr 3 at 1
+            t-0: 3,1,2 leader 3 epoch 0 isr 3
         down 3
-        heartbeat 1 end=t-0:0:60
-        heartbeat 2 end=t-0:0:70
-        ",
-        expect![[r#"
-            up 1 2 3
-            create t on=3,1,2 unclean.leader.election.enable=true -> 1x3
-                t-0: 3,1,2 leader 3 epoch 0 isr 3,1,2
-            isr t-0 3 -> isr 3 at 1
-                t-0: 3,1,2 leader 3 epoch 0 isr 3
-            down 3
-                t-0: 3,1,2 no leader, epoch 1 isr - elr 3 last leader 3
-            heartbeat 1 end=t-0:0:60 -> unfenced
-            heartbeat 2 end=t-0:0:70 -> unfenced
-                t-0: 3,1,2 leader 2 epoch 2 isr 2 recovering
-        "#]],
-    );
+            t-0: 3,1,2 no leader, epoch 1 isr - elr 3 last leader 3
+        heartbeat 1 end=t-0:0:60 -> unfenced
+        heartbeat 2 end=t-0:0:70 -> unfenced
+            t-0: 3,1,2 leader 2 epoch 2 isr 2 recovering
+    "#]]);
 }
 
 /// Retention has emptied the log, so it has no last epoch. The other replicas were not in sync.
 #[test]
 fn a_sole_member_with_a_complete_log_wins_even_without_a_last_epoch() {
-    check(
-        "
+    check(expect![[r#"
         up 1 2 3
-        create t on=3,1,2
-        isr t-0 3
+        create t on=3,1,2 -> 1x3
+            t-0: 3,1,2 leader 3 epoch 0 isr 3,1,2
+        isr t-0 3 -> isr 3 at 1
+            t-0: 3,1,2 leader 3 epoch 0 isr 3
         down 3
-        register 3 run=2 previous=none
-        heartbeat 1 end=t-0:0:100
-        heartbeat 2 end=t-0:0:60
-        heartbeat 3 end=t-0:-1:110:complete
-        ",
-        expect![[r#"
-            up 1 2 3
-            create t on=3,1,2 -> 1x3
-                t-0: 3,1,2 leader 3 epoch 0 isr 3,1,2
-            isr t-0 3 -> isr 3 at 1
-                t-0: 3,1,2 leader 3 epoch 0 isr 3
-            down 3
-                t-0: 3,1,2 no leader, epoch 1 isr - elr 3 last leader 3
-            register 3 run=2 previous=none -> epoch 11
-                t-0: 3,1,2 no leader, epoch 1 isr - last known elr 3 last leader 3
-            heartbeat 1 end=t-0:0:100 -> unfenced
-            heartbeat 2 end=t-0:0:60 -> unfenced
-            heartbeat 3 end=t-0:-1:110:complete -> unfenced
-                t-0: 3,1,2 leader 3 epoch 2 isr 3
-        "#]],
-    );
+            t-0: 3,1,2 no leader, epoch 1 isr - elr 3 last leader 3
+        register 3 run=2 previous=none -> epoch 11
+            t-0: 3,1,2 no leader, epoch 1 isr - last known elr 3 last leader 3
+        heartbeat 1 end=t-0:0:100 -> unfenced
+        heartbeat 2 end=t-0:0:60 -> unfenced
+        heartbeat 3 end=t-0:-1:110:complete -> unfenced
+            t-0: 3,1,2 leader 3 epoch 2 isr 3
+    "#]]);
 }
 
 /// Broker 2 led briefly and wrote a batch that broker 1 never received. Broker 1 then committed its own tail without
 /// appending anything.
 #[test]
 fn a_sole_member_outranks_a_shorter_log_with_a_higher_epoch() {
-    check(
-        "
+    check(expect![[r#"
         up 1 2
-        create t on=1,2
-        reassign t-0 2,1
-        elect preferred t-0
-        confirm t-0
+        create t on=1,2 -> 1x2
+            t-0: 1,2 leader 1 epoch 0 isr 1,2
+        reassign t-0 2,1 -> ok
+            t-0: 2,1 leader 1 epoch 0 isr 1,2
+        elect preferred t-0 -> t-0 NONE
+            t-0: 2,1 leader 1 epoch 0 isr 1,2 successor 2
+        confirm t-0 -> NEW_LEADER_ELECTED
+            t-0: 2,1 leader 2 epoch 1 isr 1,2
         down 2
+            t-0: 2,1 leader 1 epoch 2 isr 1
         down 1
-        register 1 run=2 previous=none
-        register 2 run=2 previous=none
-        heartbeat 2 end=t-0:1:96
-        heartbeat 1 end=t-0:0:100
-        ",
-        expect![[r#"
-            up 1 2
-            create t on=1,2 -> 1x2
-                t-0: 1,2 leader 1 epoch 0 isr 1,2
-            reassign t-0 2,1 -> ok
-                t-0: 2,1 leader 1 epoch 0 isr 1,2
-            elect preferred t-0 -> t-0 NONE
-                t-0: 2,1 leader 1 epoch 0 isr 1,2 successor 2
-            confirm t-0 -> NEW_LEADER_ELECTED
-                t-0: 2,1 leader 2 epoch 1 isr 1,2
-            down 2
-                t-0: 2,1 leader 1 epoch 2 isr 1
-            down 1
-                t-0: 2,1 no leader, epoch 3 isr - elr 1 last leader 1
-            register 1 run=2 previous=none -> epoch 13
-                t-0: 2,1 no leader, epoch 3 isr - last known elr 1 last leader 1
-            register 2 run=2 previous=none -> epoch 14
-            heartbeat 2 end=t-0:1:96 -> unfenced
-            heartbeat 1 end=t-0:0:100 -> unfenced
-                t-0: 2,1 leader 1 epoch 4 isr 1
-        "#]],
-    );
+            t-0: 2,1 no leader, epoch 3 isr - elr 1 last leader 1
+        register 1 run=2 previous=none -> epoch 13
+            t-0: 2,1 no leader, epoch 3 isr - last known elr 1 last leader 1
+        register 2 run=2 previous=none -> epoch 14
+        heartbeat 2 end=t-0:1:96 -> unfenced
+        heartbeat 1 end=t-0:0:100 -> unfenced
+            t-0: 2,1 leader 1 epoch 4 isr 1
+    "#]]);
 }
 
 /// Retention has emptied the log, so it has no last epoch. The other replica was long absent or has lost its tail, and

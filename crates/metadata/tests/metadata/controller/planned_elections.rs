@@ -10,79 +10,51 @@ use crate::controller::world::{World, check};
 
 #[test]
 fn only_a_confirmation_of_the_current_plan_elects() {
-    check(
-        "
+    check(expect![[r#"
         up 1 2 3
-        create t on=1,2,3
-        reassign t-0 2,1,3
-        elect preferred t-0
-        confirm t-0 partition-epoch=1
-        reassign t-0 3,2,1
-        elect preferred t-0
-        confirm t-0 partition-epoch=3
-        isr t-0 1,3
+        create t on=1,2,3 -> 1x3
+            t-0: 1,2,3 leader 1 epoch 0 isr 1,2,3
+        reassign t-0 2,1,3 -> ok
+            t-0: 2,1,3 leader 1 epoch 0 isr 1,2,3
+        elect preferred t-0 -> t-0 NONE
+            t-0: 2,1,3 leader 1 epoch 0 isr 1,2,3 successor 2
+        confirm t-0 partition-epoch=1 -> INVALID_UPDATE_VERSION
+        reassign t-0 3,2,1 -> ok
+            t-0: 3,2,1 leader 1 epoch 0 isr 1,2,3 successor 2
+        elect preferred t-0 -> t-0 NONE
+            t-0: 3,2,1 leader 1 epoch 0 isr 1,2,3 successor 3
+        confirm t-0 partition-epoch=3 -> INVALID_UPDATE_VERSION
+        isr t-0 1,3 -> isr 1,3 at 5
+            t-0: 3,2,1 leader 1 epoch 0 isr 1,3 successor 3
         controller
-        confirm t-0
-        ",
-        expect![[r#"
-            up 1 2 3
-            create t on=1,2,3 -> 1x3
-                t-0: 1,2,3 leader 1 epoch 0 isr 1,2,3
-            reassign t-0 2,1,3 -> ok
-                t-0: 2,1,3 leader 1 epoch 0 isr 1,2,3
-            elect preferred t-0 -> t-0 NONE
-                t-0: 2,1,3 leader 1 epoch 0 isr 1,2,3 successor 2
-            confirm t-0 partition-epoch=1 -> INVALID_UPDATE_VERSION
-            reassign t-0 3,2,1 -> ok
-                t-0: 3,2,1 leader 1 epoch 0 isr 1,2,3 successor 2
-            elect preferred t-0 -> t-0 NONE
-                t-0: 3,2,1 leader 1 epoch 0 isr 1,2,3 successor 3
-            confirm t-0 partition-epoch=3 -> INVALID_UPDATE_VERSION
-            isr t-0 1,3 -> isr 1,3 at 5
-                t-0: 3,2,1 leader 1 epoch 0 isr 1,3 successor 3
-            controller
-            confirm t-0 -> NEW_LEADER_ELECTED
-                t-0: 3,2,1 leader 3 epoch 1 isr 1,3
-        "#]],
-    );
+        confirm t-0 -> NEW_LEADER_ELECTED
+            t-0: 3,2,1 leader 3 epoch 1 isr 1,3
+    "#]]);
 }
 
 #[test]
 fn a_plan_ends_when_its_successor_leaves_the_isr_or_its_leader_dies() {
-    check(
-        "
+    check(expect![[r#"
         up 1 2 3
-        create t on=1,2,3
-        create u on=1,2,3
-        reassign t-0 3,2,1
-        reassign u-0 3,2,1
-        elect preferred
-        isr t-0 1,2
-        reassign u-0 2,3,1
+        create t on=1,2,3 -> 1x3
+            t-0: 1,2,3 leader 1 epoch 0 isr 1,2,3
+        create u on=1,2,3 -> 1x3
+            u-0: 1,2,3 leader 1 epoch 0 isr 1,2,3
+        reassign t-0 3,2,1 -> ok
+            t-0: 3,2,1 leader 1 epoch 0 isr 1,2,3
+        reassign u-0 3,2,1 -> ok
+            u-0: 3,2,1 leader 1 epoch 0 isr 1,2,3
+        elect preferred -> t-0 NONE, u-0 NONE
+            t-0: 3,2,1 leader 1 epoch 0 isr 1,2,3 successor 3
+            u-0: 3,2,1 leader 1 epoch 0 isr 1,2,3 successor 3
+        isr t-0 1,2 -> isr 1,2 at 3
+            t-0: 3,2,1 leader 1 epoch 0 isr 1,2
+        reassign u-0 2,3,1 -> ok
+            u-0: 2,3,1 leader 1 epoch 0 isr 1,2,3 successor 3
         down 1
-        ",
-        expect![[r#"
-            up 1 2 3
-            create t on=1,2,3 -> 1x3
-                t-0: 1,2,3 leader 1 epoch 0 isr 1,2,3
-            create u on=1,2,3 -> 1x3
-                u-0: 1,2,3 leader 1 epoch 0 isr 1,2,3
-            reassign t-0 3,2,1 -> ok
-                t-0: 3,2,1 leader 1 epoch 0 isr 1,2,3
-            reassign u-0 3,2,1 -> ok
-                u-0: 3,2,1 leader 1 epoch 0 isr 1,2,3
-            elect preferred -> t-0 NONE, u-0 NONE
-                t-0: 3,2,1 leader 1 epoch 0 isr 1,2,3 successor 3
-                u-0: 3,2,1 leader 1 epoch 0 isr 1,2,3 successor 3
-            isr t-0 1,2 -> isr 1,2 at 3
-                t-0: 3,2,1 leader 1 epoch 0 isr 1,2
-            reassign u-0 2,3,1 -> ok
-                u-0: 2,3,1 leader 1 epoch 0 isr 1,2,3 successor 3
-            down 1
-                t-0: 3,2,1 leader 2 epoch 1 isr 2
-                u-0: 2,3,1 leader 3 epoch 1 isr 2,3
-        "#]],
-    );
+            t-0: 3,2,1 leader 2 epoch 1 isr 2
+            u-0: 2,3,1 leader 3 epoch 1 isr 2,3
+    "#]]);
 }
 
 #[test]

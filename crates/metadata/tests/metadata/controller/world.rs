@@ -20,20 +20,32 @@ use vltava_types::{
     PartitionIndex, TopicId, TopicPartition,
 };
 
-/// Runs a script and compares its output with `expected`.
-pub fn check(script: &str, expected: Expect) {
+/// Runs the commands of a transcript, and compares their output with it.
+///
+/// A line is a command, with its result after ` -> `. The indented lines below it are the partitions that it changed.
+/// To add a command, write it alone and run the test with `UPDATE_EXPECT=1`.
+pub fn check(transcript: Expect) {
     let mut world = World::new(ControllerConfig::default());
     let mut output = String::new();
-    for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
+    for command in commands(transcript.data()) {
         let before = world.image.clone();
-        let result = world.run(line);
-        writeln!(output, "{line}{}{result}", if result.is_empty() { "" } else { " -> " })
+        let result = world.run(command);
+        writeln!(output, "{command}{}{result}", if result.is_empty() { "" } else { " -> " })
             .expect("strings can be written");
         for change in changes(&before, &world.image) {
             writeln!(output, "    {change}").expect("strings can be written");
         }
     }
-    expected.assert_eq(&output);
+    transcript.assert_eq(&output);
+}
+
+/// The lines that are not indented further than the first, without their results.
+fn commands(transcript: &str) -> impl Iterator<Item = &str> {
+    let indentation = |line: &str| line.len() - line.trim_start().len();
+    let lines = transcript.lines().filter(|line| !line.trim().is_empty());
+    let margin = lines.clone().next().map(indentation).expect("the transcript has a command");
+    let commands = lines.filter(move |line| indentation(line) <= margin);
+    commands.map(|line| line.split_once(" -> ").map_or(line, |(command, _)| command).trim())
 }
 
 pub struct World {
