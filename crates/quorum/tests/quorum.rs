@@ -13,13 +13,13 @@ use tokio::time::{Instant, sleep};
 use vltava_host::{fs, net, random};
 use vltava_metadata::Endpoint;
 use vltava_metadata::controller::{
-    Controller, ControllerConfig, ControllerRequest, ControllerResponse, CreateTopic, CreateTopics, Heartbeat,
-    RegisterBroker, TopicSelector,
+    Controller, ControllerConfig, ControllerRequest, ControllerResponse, CreateTopic, CreateTopics, RegisterBroker,
+    TopicSelector,
 };
 use vltava_peer::server::{Acceptor, accept_peers};
 use vltava_protocol::batch;
 use vltava_quorum::{DEFAULT_ELECTION_TIMEOUT, Handle, QuorumConfig};
-use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, IncarnationId, MetadataOffset, TopicId};
+use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, IncarnationId, TopicId};
 
 vltava_testing::raise_open_file_limit!();
 
@@ -196,34 +196,12 @@ async fn try_to_register(
 
 fn registration(handle: &Handle, id: i32, port: u16, incarnation_id: IncarnationId) -> RegisterBroker {
     let cluster_id = handle.images().borrow().cluster_id.clone();
-    RegisterBroker {
-        broker_id: BrokerId(id),
-        cluster_id,
-        incarnation_id,
-        listeners: BTreeMap::new(),
-        peer: endpoint(port),
-        rack: None,
-        log_dirs: vec![],
-        is_broker: true,
-        previous_broker_epoch: BrokerEpoch::NONE,
-        last_broker_epoch: BrokerEpoch::NONE,
-    }
+    vltava_testing::register_broker(BrokerId(id), &cluster_id, incarnation_id, endpoint(port))
 }
 
 /// The heartbeat of a broker that is up to date.
 fn heartbeat(id: i32, broker_epoch: BrokerEpoch) -> ControllerRequest {
-    ControllerRequest::Heartbeat(Heartbeat {
-        broker_id: BrokerId(id),
-        broker_epoch,
-        applied: MetadataOffset(i64::MAX),
-        want_fence: false,
-        want_shutdown: false,
-        offline_log_dirs: vec![],
-        offline_partitions: vec![],
-        log_ends: vec![],
-        evidence: Default::default(),
-        sequence: 0,
-    })
+    ControllerRequest::Heartbeat(vltava_testing::heartbeat(BrokerId(id), broker_epoch))
 }
 
 fn create_topic(name: &str) -> ControllerRequest {

@@ -5,6 +5,7 @@
 
 mod images;
 mod open_files;
+mod requests;
 
 use std::io::{BufRead as _, BufReader};
 use std::process::Command;
@@ -12,6 +13,7 @@ use std::process::Command;
 pub use images::registration;
 #[cfg(target_os = "linux")]
 pub use open_files::{open_deleted_files, open_files};
+pub use requests::{heartbeat, register_broker};
 
 /// The variable that names the test for which a process was started.
 const CHILD: &str = "VLTAVA_TEST_ALONE";

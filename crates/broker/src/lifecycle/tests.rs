@@ -1,4 +1,3 @@
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use expect_test::{Expect, expect};
@@ -187,18 +186,7 @@ async fn run_under(
     let controller = Scripted { script, log: Arc::clone(&log), started_at, images: images.clone(), leader };
     let replicas = Logged { log: Arc::clone(&log), started_at, images };
     let endpoint = Endpoint { host: "a".to_owned(), port: 1, security_protocol: "PLAINTEXT".to_owned() };
-    let registration = RegisterBroker {
-        broker_id: BrokerId(1),
-        cluster_id: String::new(),
-        incarnation_id: IncarnationId::ZERO,
-        listeners: BTreeMap::new(),
-        peer: endpoint,
-        rack: None,
-        log_dirs: vec![],
-        is_broker: true,
-        previous_broker_epoch: BrokerEpoch::NONE,
-        last_broker_epoch: BrokerEpoch::NONE,
-    };
+    let registration = vltava_testing::register_broker(BrokerId(1), "", IncarnationId::ZERO, endpoint);
     let lifecycle = Lifecycle::start_with(settings, Arc::new(controller), replicas, registration);
     sleep(Duration::from_millis(run_ms)).await;
     if leave {

@@ -28,6 +28,7 @@ use vltava_protocol::make;
 use vltava_protocol::messages::*;
 use vltava_protocol::versions::ApiKey;
 use vltava_storage::{LogManager, MetaProperties};
+use vltava_testing::{heartbeat, register_broker};
 use vltava_types::{
     BrokerEpoch, BrokerId, DirectoryId, ErrorCode, IncarnationId, MetadataOffset, PartitionIndex, TimestampMs, TopicId,
     TopicPartition,
@@ -183,36 +184,18 @@ impl Cluster {
 
 fn register(controller: &LocalController, id: i32, directory: DirectoryId) -> BrokerEpoch {
     let endpoint = |port| Endpoint { host: "localhost".to_owned(), port, security_protocol: "PLAINTEXT".to_owned() };
+    let incarnation_id = IncarnationId::from_random([id as u8; 16]);
     let registration = RegisterBroker {
-        broker_id: BrokerId(id),
-        cluster_id: "bohemia".to_owned(),
-        incarnation_id: IncarnationId::from_random([id as u8; 16]),
         listeners: [("PLAINTEXT".to_owned(), endpoint(9090 + id as u16))].into(),
-        peer: endpoint(1),
-        rack: None,
         log_dirs: vec![directory],
-        is_broker: true,
-        previous_broker_epoch: BrokerEpoch::NONE,
-        last_broker_epoch: BrokerEpoch::NONE,
+        ..register_broker(BrokerId(id), "bohemia", incarnation_id, endpoint(1))
     };
     let ControllerResponse::RegisterBroker(Ok(broker_epoch)) =
         controller.decide(&ControllerRequest::RegisterBroker(registration))
     else {
         panic!("registered")
     };
-    let heartbeat = Heartbeat {
-        broker_id: BrokerId(id),
-        broker_epoch,
-        applied: MetadataOffset(i64::MAX),
-        want_fence: false,
-        want_shutdown: false,
-        offline_log_dirs: vec![],
-        offline_partitions: vec![],
-        log_ends: vec![],
-        evidence: Default::default(),
-        sequence: 0,
-    };
-    controller.decide(&ControllerRequest::Heartbeat(heartbeat));
+    controller.decide(&ControllerRequest::Heartbeat(heartbeat(BrokerId(id), broker_epoch)));
     broker_epoch
 }
 
@@ -659,18 +642,9 @@ async fn resources_are_listed_by_type() {
 #[tokio::test]
 async fn the_cluster_is_described_as_clients_reach_it() {
     let cluster = Cluster::new().await;
-    cluster.controller.decide(&ControllerRequest::Heartbeat(Heartbeat {
-        broker_id: BrokerId(3),
-        broker_epoch: cluster.broker.image().broker(BrokerId(3)).expect("registered").broker_epoch,
-        applied: MetadataOffset(i64::MAX),
-        want_fence: true,
-        want_shutdown: false,
-        offline_log_dirs: vec![],
-        offline_partitions: vec![],
-        log_ends: vec![],
-        evidence: Default::default(),
-        sequence: 0,
-    }));
+    let broker_epoch = cluster.broker.image().broker(BrokerId(3)).expect("registered").broker_epoch;
+    let fence = Heartbeat { want_fence: true, ..heartbeat(BrokerId(3), broker_epoch) };
+    cluster.controller.decide(&ControllerRequest::Heartbeat(fence));
     for version in ApiKey::DescribeCluster.accepted_versions() {
         let response = cluster.ask(version, &make!(DescribeClusterRequest { endpoint_type: 1 })).await;
         let brokers: Vec<_> = response.brokers.iter().map(|broker| (broker.broker_id, broker.port)).collect();

@@ -20,11 +20,12 @@ use vltava_broker::server::Server;
 use vltava_client::{Client, Connection, Options};
 use vltava_host::{fs, random};
 use vltava_metadata::controller::{
-    Controller as Decider, ControllerConfig, ControllerRequest, ControllerResponse, Heartbeat, RegisterBroker,
+    Controller as Decider, ControllerConfig, ControllerRequest, ControllerResponse, RegisterBroker,
 };
 use vltava_metadata::{ClusterImage, Endpoint};
 use vltava_storage::{LogManager, MetaProperties};
-use vltava_types::{BrokerEpoch, BrokerId, DirectoryId, IncarnationId, MetadataOffset, Uuid};
+use vltava_testing::{heartbeat, register_broker};
+use vltava_types::{BrokerId, DirectoryId, IncarnationId, MetadataOffset, Uuid};
 
 pub const CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
 pub const NODE: BrokerId = BrokerId(1);
@@ -151,16 +152,9 @@ impl TestBroker {
         let endpoint =
             |port| Endpoint { host: "127.0.0.1".to_owned(), port, security_protocol: "PLAINTEXT".to_owned() };
         let request = ControllerRequest::RegisterBroker(RegisterBroker {
-            broker_id: NODE,
-            cluster_id: CLUSTER_ID.to_owned(),
-            incarnation_id: IncarnationId::from_random(random::bytes()),
             listeners: BTreeMap::from([("PLAINTEXT".to_owned(), endpoint(address.port()))]),
-            peer: endpoint(1),
-            rack: None,
             log_dirs: vec![directory_id],
-            is_broker: true,
-            previous_broker_epoch: BrokerEpoch::NONE,
-            last_broker_epoch: BrokerEpoch::NONE,
+            ..register_broker(NODE, CLUSTER_ID, IncarnationId::from_random(random::bytes()), endpoint(1))
         });
         // The session of an earlier run has to end first.
         let deadline = Instant::now() + Duration::from_secs(30);
@@ -174,18 +168,7 @@ impl TestBroker {
         replicas.on_registered(broker_epoch);
         let mut applied = replicas.applied_images();
         applied.wait_for(|image| image.broker(NODE).is_some()).await.expect("images are applied");
-        let unfenced = controller.ask(&ControllerRequest::Heartbeat(Heartbeat {
-            broker_id: NODE,
-            broker_epoch,
-            applied: MetadataOffset(i64::MAX),
-            want_fence: false,
-            want_shutdown: false,
-            offline_log_dirs: vec![],
-            offline_partitions: vec![],
-            log_ends: vec![],
-            evidence: Default::default(),
-            sequence: 0,
-        }));
+        let unfenced = controller.ask(&ControllerRequest::Heartbeat(heartbeat(NODE, broker_epoch)));
         assert!(controller.images.borrow().is_live(NODE), "{unfenced:?}");
         let broker = Broker::new(config, controller.clone(), replicas);
         server.open(Arc::clone(&broker));

@@ -27,6 +27,7 @@ use vltava_peer::{Plane, promises, replica};
 use vltava_protocol::batch::{BatchBuilder, Origin, batches, records};
 use vltava_replication::{IsolatedBroker, IsrProposal};
 use vltava_storage::{LogDir, LogManager, MetaProperties, StorageError};
+use vltava_testing::{heartbeat, register_broker};
 use vltava_types::{
     BrokerEpoch, BrokerId, DirectoryId, ErrorCode, IncarnationId, Offset, PartitionIndex, TimestampMs, TopicId,
     TopicPartition,
@@ -274,16 +275,12 @@ impl Cluster {
         let manager = &self.broker(id).manager;
         let (log_ends, evidence) = manager.report_logs();
         let answer = self.quorum.call(&ControllerRequest::Heartbeat(Heartbeat {
-            broker_id: BrokerId(id),
-            broker_epoch: manager.broker_epoch(),
             applied: self.quorum.image().offset,
-            want_fence: false,
-            want_shutdown: false,
             offline_log_dirs: manager.offline_log_dirs(),
             offline_partitions: offline_partitions.clone(),
             log_ends,
             evidence,
-            sequence: 0,
+            ..heartbeat(BrokerId(id), manager.broker_epoch())
         }));
         let ControllerResponse::Heartbeat(Ok(reply)) = answer else { panic!("{answer:?}") };
         manager.on_offline_known(&offline_partitions, reply.decided);
@@ -301,18 +298,8 @@ impl Cluster {
     pub(super) fn unfence(&self, id: i32) {
         let image = self.quorum.image();
         let broker = image.broker(BrokerId(id)).expect("the broker is registered");
-        self.quorum.call(&ControllerRequest::Heartbeat(Heartbeat {
-            broker_id: broker.broker_id,
-            broker_epoch: broker.broker_epoch,
-            applied: image.offset,
-            want_fence: false,
-            want_shutdown: false,
-            offline_log_dirs: vec![],
-            offline_partitions: vec![],
-            log_ends: vec![],
-            evidence: Default::default(),
-            sequence: 0,
-        }));
+        let request = Heartbeat { applied: image.offset, ..heartbeat(broker.broker_id, broker.broker_epoch) };
+        self.quorum.call(&ControllerRequest::Heartbeat(request));
     }
 
     pub(super) fn broker(&self, id: i32) -> &Broker {
@@ -509,16 +496,10 @@ fn register(
 ) -> BrokerEpoch {
     quorum.fence(broker_id);
     let request = RegisterBroker {
-        broker_id,
-        cluster_id: "test-cluster".to_owned(),
-        incarnation_id: IncarnationId::from_random(vltava_host::random::bytes()),
-        listeners: BTreeMap::new(),
-        peer,
-        rack: None,
         log_dirs,
-        is_broker: true,
         previous_broker_epoch: manager.previous_broker_epoch(),
         last_broker_epoch: manager.last_broker_epoch(),
+        ..register_broker(broker_id, "test-cluster", IncarnationId::from_random(vltava_host::random::bytes()), peer)
     };
     match quorum.call(&ControllerRequest::RegisterBroker(request)) {
         ControllerResponse::RegisterBroker(epoch) => epoch.expect("the registration is accepted"),
@@ -528,25 +509,15 @@ fn register(
 
 /// Sends heartbeats until the broker has applied its registration and the controller unfences it.
 async fn until_unfenced(quorum: &Quorum, broker_id: BrokerId, manager: &ReplicaManager) {
-    let heartbeat = || {
-        let heartbeat = Heartbeat {
-            broker_id,
-            broker_epoch: manager.broker_epoch(),
-            applied: manager.applied_images().borrow().offset,
-            want_fence: false,
-            want_shutdown: false,
-            offline_log_dirs: vec![],
-            offline_partitions: vec![],
-            log_ends: vec![],
-            evidence: Default::default(),
-            sequence: 0,
-        };
-        match quorum.call(&ControllerRequest::Heartbeat(heartbeat)) {
+    let is_unfenced = || {
+        let applied = manager.applied_images().borrow().offset;
+        let request = Heartbeat { applied, ..heartbeat(broker_id, manager.broker_epoch()) };
+        match quorum.call(&ControllerRequest::Heartbeat(request)) {
             ControllerResponse::Heartbeat(reply) => !reply.expect("the broker is registered").is_fenced,
             other => panic!("{other:?}"),
         }
     };
-    until("the broker is unfenced", heartbeat).await;
+    until("the broker is unfenced", is_unfenced).await;
 }
 
 pub(super) fn partition_of(topic_id: TopicId) -> TopicPartition {
