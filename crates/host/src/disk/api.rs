@@ -54,6 +54,11 @@ impl Metadata {
     pub fn modified(&self) -> io::Result<SystemTime> {
         Ok(SystemTime::UNIX_EPOCH + self.modified)
     }
+
+    /// Like some real file systems, the simulated one keeps no creation times.
+    pub fn created(&self) -> io::Result<SystemTime> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 }
 
 /// A directory entry.

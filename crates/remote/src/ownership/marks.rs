@@ -35,9 +35,6 @@ pub struct Marks {
 impl Marks {
     pub async fn read(node: &Node) -> Self {
         let (broker_id, replicas) = (node.config.node_id, Arc::clone(&node.replicas));
-        if cfg!(vltava_sim) {
-            return Self { broker_id, disks: vec![], previous: None };
-        }
         let previous = node.previous_run.as_ref().map(|(store_id, broker)| key(*store_id, &address(broker)));
         task::blocking(move || {
             let online = Vec::from_iter(replicas.log_dirs().into_iter().filter(|it| it.online));
@@ -133,13 +130,7 @@ fn address(broker: &BrokerRegistration) -> String {
 }
 
 /// In nanoseconds since 1970.
-#[cfg(not(vltava_sim))]
 fn created_at(path: &Path) -> Option<u128> {
     let created = fs::metadata(path).and_then(|metadata| metadata.created()).ok()?;
     created.duration_since(std::time::UNIX_EPOCH).ok().map(|age| age.as_nanos())
-}
-
-#[cfg(vltava_sim)]
-const fn created_at(_: &Path) -> Option<u128> {
-    None
 }
