@@ -31,3 +31,4 @@ pub mod random;
 pub mod rate;
 pub mod schedule;
 pub mod task;
+pub mod thread;

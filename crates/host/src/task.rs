@@ -90,25 +90,28 @@ where
         },
     };
     #[cfg(vltava_sim)]
-    {
-        if !turmoil::in_simulation() {
-            return work();
-        }
-        // No job on a slow disk finishes at once.
-        let min_delay_ms = crate::machine::disk_delay_ms() / 2;
-        if min_delay_ms > 0 {
-            tokio::time::sleep(std::time::Duration::from_millis(min_delay_ms)).await;
-        }
-        let delay_ms = crate::random::u64() % (MAX_DISK_DELAY_MS + min_delay_ms);
-        let delay = tokio::time::sleep(std::time::Duration::from_millis(delay_ms));
-        if crate::random::u64().is_multiple_of(LATE_OUTCOME_CHANCE) {
-            let outcome = work();
-            delay.await;
-            return outcome;
-        }
-        delay.await;
-        work()
+    with_disk_delay(work).await
+}
+
+#[cfg(vltava_sim)]
+pub(crate) async fn with_disk_delay<T>(work: impl FnOnce() -> T) -> T {
+    if !turmoil::in_simulation() {
+        return work();
     }
+    // No job on a slow disk finishes at once.
+    let min_delay_ms = crate::machine::disk_delay_ms() / 2;
+    if min_delay_ms > 0 {
+        tokio::time::sleep(std::time::Duration::from_millis(min_delay_ms)).await;
+    }
+    let delay_ms = crate::random::u64() % (MAX_DISK_DELAY_MS + min_delay_ms);
+    let delay = tokio::time::sleep(std::time::Duration::from_millis(delay_ms));
+    if crate::random::u64().is_multiple_of(LATE_OUTCOME_CHANCE) {
+        let outcome = work();
+        delay.await;
+        return outcome;
+    }
+    delay.await;
+    work()
 }
 
 /// Runs work that may block on a disk, for a caller that cannot await. If the calling thread is a worker of the

@@ -90,6 +90,7 @@ const RULES: &[(&str, &str)] = &[
     ("replicated-offset-commit", "a coordinator acknowledges an offset commit only after it is replicated"),
     ("batch-crc", "a batch with a wrong CRC is rejected"),
     ("failed-flush", "a failed flush does not count as a flush"),
+    ("commit-wake-up", "a log that becomes dirty while the committing thread ends starts another"),
     ("recovery-crc", "recovery truncates a log at the first batch with a wrong CRC"),
     ("topic-id", "a log belongs to a topic id, not to a topic name"),
     ("clean-election", "a replica that may lack committed records is not elected"),

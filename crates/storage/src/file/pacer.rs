@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use vltava_host::fs;
+use vltava_host::{fs, thread};
 
 use super::remove_if_present;
 use crate::StorageError;
@@ -53,7 +53,7 @@ impl Pacer {
         let began = Instant::now();
         let (result, bytes) = work();
         let due = self.update(|rate, now| rate.charge(job, bytes, began, now));
-        pause(due.saturating_duration_since(Instant::now()));
+        thread::sleep(due.saturating_duration_since(Instant::now()));
         result
     }
 
@@ -107,14 +107,6 @@ impl Pacer {
         let mut rate = self.rate.lock();
         rate.set_appended(self.appended_bytes());
         change(&mut rate, Instant::now())
-    }
-}
-
-/// Sleeps on a thread that may block. The simulator's blocking work takes no time.
-pub(crate) fn pause(duration: Duration) {
-    if !cfg!(vltava_sim) && !duration.is_zero() {
-        #[expect(clippy::disallowed_methods, reason = "the caller's thread is for blocking work")]
-        std::thread::sleep(duration);
     }
 }
 

@@ -11,12 +11,12 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 use vltava_host::direct_io::BLOCK_BYTES;
-use vltava_host::{fs, task};
+use vltava_host::{fs, task, thread};
 
 use crate::StorageError;
 use crate::error::ignore_if_full;
 use crate::file::lazy_file::LazyFile;
-use crate::file::pacer::{SYNC_BYTES, pause};
+use crate::file::pacer::SYNC_BYTES;
 use crate::file::tail::Budget;
 use crate::segment::Segment;
 
@@ -156,7 +156,7 @@ impl WriteBehind {
         let mut next_round = Instant::now() + ROUND_PAUSE;
         self.write(files)?;
         while next_round < next_pass && !self.budget.is_under_pressure() {
-            pause(next_round.saturating_duration_since(Instant::now()));
+            thread::sleep(next_round.saturating_duration_since(Instant::now()));
             next_round = Instant::now() + ROUND_PAUSE;
             if !self.write_due()? {
                 break;

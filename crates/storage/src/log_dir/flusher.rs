@@ -20,13 +20,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
+use vltava_host::thread::{self, Condvar};
 use vltava_host::{data_threads, task};
 use vltava_types::mutation;
 
-use crate::file::pacer::{Flushed, SYNC_BYTES, pause};
+use crate::file::pacer::{Flushed, SYNC_BYTES};
 use crate::{Flush, Journal, LogDir, StorageError};
 
 #[cfg(vltava_sim)]
@@ -149,7 +150,7 @@ impl Flusher {
             commits: Mutex::default(),
             is_early_commit_due: Notify::new(),
             costs: Mutex::default(),
-            has_dirty_logs: Condvar::new(),
+            has_dirty_logs: Condvar::default(),
             needs_committer: Notify::new(),
             syncs: Arc::default(),
             epoch_checkpoints: Arc::default(),
@@ -229,6 +230,8 @@ impl Shared {
         drop(commits);
         match kind {
             Some(Kind::Main) if self.has_dirty_logs.notify_one() => {}
+            // Unlike `notify_one`, this is lost on a task that still waits for its thread to end.
+            Some(Kind::Main) if mutation::is_off("commit-wake-up") => self.needs_committer.notify_waiters(),
             Some(Kind::Main) => self.needs_committer.notify_one(),
             Some(Kind::Early) => self.is_early_commit_due.notify_one(),
             None => {}
@@ -276,7 +279,7 @@ impl Shared {
             return Ok(true);
         }
         if self.costs.lock().bypasses_journal(flush.journaled_bytes()) {
-            pause(GATHER_TIME.saturating_sub(began.elapsed()));
+            thread::sleep(GATHER_TIME.saturating_sub(began.elapsed()));
             let Some(larger) = log.begin_flush(&self.log_dir) else { return Ok(false) };
             flush = larger;
         }

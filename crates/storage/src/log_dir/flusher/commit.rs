@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use vltava_host::task;
+use vltava_host::{task, thread};
 
 use super::queue::Request;
-use super::{Flushable, Shared, unless_ignored};
+use super::{Commits, Flushable, Shared, unless_ignored};
 use crate::file::pacer::Flushed;
 use crate::log::Flush;
 use crate::{Commit, Journal, StorageError};
@@ -37,37 +37,23 @@ pub(super) async fn run(shared: Arc<Shared>) {
     while !shared.has_failed() {
         shared.needs_committer.notified().await;
         let (shared, mut began) = (Arc::clone(&shared), Instant::now());
-        if cfg!(vltava_sim) {
-            // Simulated blocking work takes no time, but other tasks must run between the two steps of a commit.
-            while group.begin_main(&shared) {
+        group = thread::run(async move {
+            while group.begin_main(&shared) || linger(&shared).await {
                 if !group.flushes.is_empty() {
-                    let shared = Arc::clone(&shared);
-                    group = task::blocking(move || {
-                        group.commit(&shared, Journal::commit, began);
-                        group
-                    })
-                    .await;
+                    thread::disk_io(|| group.commit(&shared, Journal::commit, began)).await;
                 }
                 began = Instant::now();
             }
-        } else {
-            group = task::blocking(move || {
-                while group.begin_main(&shared) || linger(&shared) {
-                    group.commit(&shared, Journal::commit, began);
-                    began = Instant::now();
-                }
-                group
-            })
-            .await;
-        }
+            group
+        })
+        .await;
     }
 }
 
 /// Waits for a dirty log. Returns false if the thread should end.
-fn linger(shared: &Shared) -> bool {
-    let mut commits = shared.commits.lock();
-    !shared.has_failed()
-        && (!commits.dirty.logs.is_empty() || !shared.has_dirty_logs.wait_for(&mut commits, LINGER).timed_out())
+async fn linger(shared: &Shared) -> bool {
+    let is_dirty = |commits: &Commits| !commits.dirty.logs.is_empty();
+    !shared.has_failed() && shared.has_dirty_logs.wait_unless(&shared.commits, is_dirty, LINGER).await
 }
 
 pub(super) async fn run_early(shared: Arc<Shared>) {
