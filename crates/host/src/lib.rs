@@ -32,3 +32,4 @@ pub mod random;
 pub mod rate;
 pub mod schedule;
 pub mod task;
+pub mod thread;
