@@ -59,45 +59,35 @@ pub struct Arguments {
 }
 
 pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
-    let Arguments {
-        topics,
-        from,
-        at,
-        deleted,
-        tiered_only,
-        leave_behind,
-        replication_factor,
-        config,
-        skip_damaged,
-        dry_run,
-        target,
-        list_points,
-        selection,
-        registry,
-        common,
-    } = arguments;
-    let at = at.map(jiff::Timestamp::as_millisecond);
-    if list_points {
-        return list(&common, &selection, from.as_deref(), at, console).await;
+    let common = &arguments.common;
+    let at = arguments.at.map(jiff::Timestamp::as_millisecond);
+    if arguments.list_points {
+        return list(common, &arguments.selection, arguments.from.as_deref(), at, console).await;
     }
     anyhow::ensure!(
-        selection.is_empty(),
+        arguments.selection.is_empty(),
         "--sort and --filter need --list-points; choose what to restore with --topics"
     );
     let options = Options {
-        replication_factor,
-        configs: config.into_iter().collect(),
-        skips_damaged: skip_damaged,
-        is_dry_run: dry_run,
+        replication_factor: arguments.replication_factor,
+        configs: arguments.config.into_iter().collect(),
+        skips_damaged: arguments.skip_damaged,
+        is_dry_run: arguments.dry_run,
     };
-    let deleted = deleted.map(|generation| restore::Deleted { generation });
-    let leave_behind = leave_behind.into_iter().collect();
-    let request = Request { topics, from, at, is_tiered_only: tiered_only, leave_behind, deleted, options };
+    let request = Request {
+        topics: arguments.topics,
+        from: arguments.from,
+        at,
+        is_tiered_only: arguments.tiered_only,
+        leave_behind: arguments.leave_behind.into_iter().collect(),
+        deleted: arguments.deleted.map(|generation| restore::Deleted { generation }),
+        options,
+    };
     let admin = common.admin(console).await?;
     let mut extras = Extras::default();
-    extras.target = target;
+    extras.target = arguments.target;
     if request.topics.is_some() || request.deleted.is_some() {
-        match registry.find(&common, &[]).await {
+        match arguments.registry.find(common, &[]).await {
             Ok(found) => extras.registry = found,
             Err(error) => console.complain(format_args!("warning: cannot check for deleted schemas: {error:#}"))?,
         }
@@ -110,7 +100,7 @@ pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
     for (group, count) in restored.groups {
         let group = group.escape_debug();
         match count {
-            _ if dry_run => console.complain(format_args!("group {group}: {count} saved position(s)"))?,
+            _ if arguments.dry_run => console.complain(format_args!("group {group}: {count} saved position(s)"))?,
             0 => console.complain(format_args!("group {group}: keeps the positions that it has here"))?,
             _ => console.complain(format_args!("group {group}: {count} position(s) restored"))?,
         }

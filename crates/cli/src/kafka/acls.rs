@@ -53,10 +53,8 @@ const OPTIONS: &[OptionSpec] = &[
 ];
 
 pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
-    let options = Options::parse(OPTIONS, arguments)?;
-    if let Some(code) = options.help_or_version(console, "This tool helps to manage acls on kafka.")? {
-        return Ok(code);
-    }
+    let purpose = "This tool helps to manage acls on kafka.";
+    let Some(options) = Options::read(OPTIONS, arguments, purpose, console)? else { return Ok(0) };
     selection::check(&options)?;
     match execute(&options, console).await {
         Ok(()) => Ok(0),

@@ -8,18 +8,14 @@ use vltava_protocol::messages::api_versions_response::ApiVersion;
 
 use super::connection::reach;
 use super::exceptions::java_text;
-use super::options::{OptionSpec, Options, value};
+use super::options::{OptionSpec, Options, bootstrap_server, value};
 use crate::bootstrap::Target;
 use crate::console::Console;
 use crate::error::Failure;
 
 const OPTIONS: &[OptionSpec] = &[
     value("command-config", "command config property file", "A properties file with settings of the client."),
-    value(
-        "bootstrap-server",
-        "server(s) to use for bootstrapping",
-        "REQUIRED: The bootstrap brokers, as host:port, separated by commas.",
-    ),
+    bootstrap_server("server(s) to use for bootstrapping"),
 ];
 
 /// Kafka 4.3's APIs for clients: key, name, oldest and newest version.
@@ -104,11 +100,8 @@ const APIS: &[(i16, &str, i16, i16)] = &[
 ];
 
 pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
-    let options = Options::parse(OPTIONS, arguments)?;
     let purpose = "This tool helps to retrieve broker version information.";
-    if let Some(code) = options.help_or_version(console, purpose)? {
-        return Ok(code);
-    }
+    let Some(options) = Options::read(OPTIONS, arguments, purpose, console)? else { return Ok(0) };
     options.require(&["bootstrap-server"])?;
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     let connection = Target::new(bootstrap, options.value("command-config")?)?;

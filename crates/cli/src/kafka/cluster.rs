@@ -9,7 +9,7 @@ use vltava_protocol::versions::ApiKey;
 use super::broker_api_versions;
 use super::connection::{CONTROLLERS, describe_nodes, reach_either};
 use super::exceptions::java_text;
-use super::subcommands::{Argument, Command, Grammar, Parsed, Request, option, switch};
+use super::subcommands::{Argument, Command, Grammar, Parsed, option, switch};
 use crate::console::Console;
 use crate::error::Failure;
 
@@ -64,13 +64,7 @@ const GRAMMAR: Grammar = Grammar {
 };
 
 pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
-    let parsed = match GRAMMAR.parse(arguments)? {
-        Request::Run(parsed) => parsed,
-        Request::Help(text) => {
-            console.text(text)?;
-            return Ok(0);
-        }
-    };
+    let Some(parsed) = GRAMMAR.read(arguments, console)? else { return Ok(0) };
     let id = parsed.number::<i32>("--id", &GRAMMAR)?;
     let mut admin = connect(&GRAMMAR, &parsed, console).await?;
     let failed = |error| Failure::Message(java_text(&error));

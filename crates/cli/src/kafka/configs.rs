@@ -48,12 +48,9 @@ const OPTIONS: &[OptionSpec] = &[
 ];
 
 pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
-    let options = Options::parse(OPTIONS, arguments)?;
     let purpose = "This tool helps to manipulate and describe entity config for a topic, client, user, broker, ip, \
                    client-metrics or group";
-    if let Some(code) = options.help_or_version(console, purpose)? {
-        return Ok(code);
-    }
+    let Some(options) = Options::read(OPTIONS, arguments, purpose, console)? else { return Ok(0) };
     let entity = check(&options)?;
     let changes = changes(&options)?;
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();

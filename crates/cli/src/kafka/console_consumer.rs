@@ -15,7 +15,7 @@ use vltava_types::Offset;
 
 use super::client_settings::{deprecated, pairs, read, warn_of_unused};
 use super::formatters::Formatter;
-use super::options::{OptionSpec, Options, flag, value};
+use super::options::{OptionSpec, Options, bootstrap_server, flag, value};
 use super::schema_serdes::{DecodeError, Decoder};
 use crate::console::Console;
 use crate::error::Failure;
@@ -48,11 +48,7 @@ const OPTIONS: &[OptionSpec] = &[
     value("max-messages", "num_messages", "Stop after this many records."),
     value("timeout-ms", "timeout_ms", "Stop when no record arrives for this long."),
     flag("skip-message-on-error", "Skip a record that cannot be formatted."),
-    value(
-        "bootstrap-server",
-        "server to connect to",
-        "REQUIRED: The bootstrap brokers, as host:port, separated by commas.",
-    ),
+    bootstrap_server("server to connect to"),
     value("key-deserializer", "deserializer for keys", "(DEPRECATED) As --formatter-property key.deserializer."),
     value("value-deserializer", "deserializer for values", "(DEPRECATED) As --formatter-property value.deserializer."),
     flag("enable-systest-events", "Accepted; events of the system tests are not written."),
@@ -76,11 +72,8 @@ enum Source {
 }
 
 pub async fn run(format: Option<Format>, arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
-    let options = Options::parse(OPTIONS, arguments)?;
     let purpose = "This tool helps to read data from Kafka topics and outputs it to standard output.";
-    if let Some(code) = options.help_or_version(console, purpose)? {
-        return Ok(code);
-    }
+    let Some(options) = Options::read(OPTIONS, arguments, purpose, console)? else { return Ok(0) };
     options.require(&["bootstrap-server"])?;
     for (old, new) in DEPRECATED_OPTIONS {
         match format {

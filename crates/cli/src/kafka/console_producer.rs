@@ -9,7 +9,7 @@ use vltava_schema::Format;
 
 use super::client_settings::{pairs, read, warn_of_unused};
 use super::line_reader::LineReader;
-use super::options::{OptionSpec, Options, flag, maybe_value, value};
+use super::options::{OptionSpec, Options, bootstrap_server, flag, maybe_value, value};
 use super::schema_serdes::Encoder;
 use crate::console::Console;
 use crate::error::Failure;
@@ -18,11 +18,7 @@ use crate::{bootstrap, input, settings_file};
 
 const OPTIONS: &[OptionSpec] = &[
     value("topic", "topic", "REQUIRED: The topic to send to."),
-    value(
-        "bootstrap-server",
-        "server to connect to",
-        "REQUIRED: The bootstrap brokers, as host:port, separated by commas.",
-    ),
+    bootstrap_server("server to connect to"),
     flag("sync", "Wait for the acknowledgement of each record before the next is sent."),
     maybe_value("compression-codec", "compression-codec", "none, gzip, snappy, lz4 or zstd; gzip if given without."),
     value("batch-size", "size", "batch.size. (default: 16384)"),
@@ -74,11 +70,8 @@ const DEPRECATED_OPTIONS: &[(&str, &str, &str)] = &[
 ];
 
 pub async fn run(format: Option<Format>, arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
-    let options = Options::parse(OPTIONS, arguments)?;
     let purpose = "This tool helps to read data from standard input and publish it to Kafka.";
-    if let Some(code) = options.help_or_version(console, purpose)? {
-        return Ok(code);
-    }
+    let Some(options) = Options::read(OPTIONS, arguments, purpose, console)? else { return Ok(0) };
     options.require(&["topic", "bootstrap-server"])?;
     options.conflict("property", &["reader-property"])?;
     options.conflict("producer-property", &["command-property"])?;

@@ -47,11 +47,8 @@ struct Printer {
 }
 
 pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
-    let options = Options::parse(OPTIONS, arguments)?;
     let purpose = "This tool reads a topic as a member of a share group, and prints its records.";
-    if let Some(code) = options.help_or_version(console, purpose)? {
-        return Ok(code);
-    }
+    let Some(options) = Options::read(OPTIONS, arguments, purpose, console)? else { return Ok(0) };
     options.require(&["topic", "bootstrap-server"])?;
     options.conflict("reject", &["release"])?;
     deprecated(&options, console, "consumer-property", "command-property")?;

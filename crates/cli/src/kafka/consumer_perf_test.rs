@@ -7,18 +7,14 @@ use vltava_client::{ConsumeError, Consumer, ConsumerConfig, GroupProtocol, Secur
 use vltava_host::{clock, random};
 
 use super::client_settings::{deprecated, read, warn_of_unused};
-use super::options::{OptionSpec, Options, flag, value};
+use super::options::{OptionSpec, Options, bootstrap_server, flag, value};
 use crate::bootstrap;
 use crate::console::Console;
 use crate::error::Failure;
 use crate::performance::{CONSUMER_COLUMNS, ConsumerFigures, date_time};
 
 const OPTIONS: &[OptionSpec] = &[
-    value(
-        "bootstrap-server",
-        "server to connect to",
-        "REQUIRED: The bootstrap brokers, as host:port, separated by commas.",
-    ),
+    bootstrap_server("server to connect to"),
     value("topic", "topic", "The topic to consume from."),
     value("include", "Java regex (String)", "The topics to consume, as a regular expression."),
     value("group", "gid", "The group to consume as. (default: perf-consumer- and a number)"),
@@ -41,11 +37,8 @@ const OPTIONS: &[OptionSpec] = &[
 const DATE_FORMAT: &str = "yyyy-MM-dd HH:mm:ss:SSS";
 
 pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
-    let options = Options::parse(OPTIONS, arguments)?;
     let purpose = "This tool is used to verify the consumer performance.";
-    if let Some(code) = options.help_or_version(console, purpose)? {
-        return Ok(code);
-    }
+    let Some(options) = Options::read(OPTIONS, arguments, purpose, console)? else { return Ok(0) };
     let (consumer, _) = measure(options, console).await?;
     consumer.close().await.map_err(failed)?;
     Ok(0)

@@ -7,18 +7,14 @@ use vltava_client::admin::{ByPartition, Partition};
 
 use super::connection::reach;
 use super::exceptions::{self, java_text};
-use super::options::{OptionSpec, Options, value};
+use super::options::{OptionSpec, Options, bootstrap_server, value};
 use super::{json, names};
 use crate::bootstrap::Target;
 use crate::console::Console;
 use crate::error::Failure;
 
 const OPTIONS: &[OptionSpec] = &[
-    value(
-        "bootstrap-server",
-        "server(s) to use for bootstrapping",
-        "REQUIRED: The bootstrap brokers, as host:port, separated by commas.",
-    ),
+    bootstrap_server("server(s) to use for bootstrapping"),
     value(
         "offset-json-file",
         "Offset json file path",
@@ -29,11 +25,8 @@ const OPTIONS: &[OptionSpec] = &[
 ];
 
 pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
-    let options = Options::parse(OPTIONS, arguments)?;
     let purpose = "This tool helps to delete records of the given partitions down to the specified offset.";
-    if let Some(code) = options.help_or_version(console, purpose)? {
-        return Ok(code);
-    }
+    let Some(options) = Options::read(OPTIONS, arguments, purpose, console)? else { return Ok(0) };
     options.require(&["bootstrap-server", "offset-json-file"])?;
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     let connection = Target::new(bootstrap, options.value("command-config")?)?;

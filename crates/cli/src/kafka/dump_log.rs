@@ -54,12 +54,8 @@ struct Dump<'a> {
 }
 
 pub fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
-    let options = Options::parse(OPTIONS, arguments)?;
-    if let Some(code) =
-        options.help_or_version(console, "This tool prints the contents of segments and their indexes.")?
-    {
-        return Ok(code);
-    }
+    let purpose = "This tool prints the contents of segments and their indexes.";
+    let Some(options) = Options::read(OPTIONS, arguments, purpose, console)? else { return Ok(0) };
     options.require(&["files"])?;
     options.number::<i32>("max-message-size")?;
     let files = options.value("files")?.unwrap_or_default().split(',').filter(|file| !file.is_empty());

@@ -49,12 +49,10 @@ struct Latencies {
 }
 
 pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
-    let options = Options::parse(OPTIONS, &with_names(arguments, console)?)?;
-    if let Some(code) =
-        options.help_or_version(console, "This tool measures the time from a producer to a consumer.")?
-    {
-        return Ok(code);
-    }
+    let purpose = "This tool measures the time from a producer to a consumer.";
+    let Some(options) = Options::read(OPTIONS, &with_names(arguments, console)?, purpose, console)? else {
+        return Ok(0);
+    };
     options.require(&REQUIRED)?;
     let acks = options.value("producer-acks")?.unwrap_or_default();
     if !["1", "all"].contains(&acks) {

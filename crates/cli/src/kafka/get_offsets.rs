@@ -36,10 +36,8 @@ const OPTIONS: &[OptionSpec] = &[
 ];
 
 pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
-    let options = Options::parse(OPTIONS, arguments)?;
-    if let Some(code) = options.help_or_version(console, "An interactive shell for getting topic-partition offsets.")? {
-        return Ok(code);
-    }
+    let purpose = "An interactive shell for getting topic-partition offsets.";
+    let Some(options) = Options::read(OPTIONS, arguments, purpose, console)? else { return Ok(0) };
     if !options.has("broker-list") {
         options.require(&["bootstrap-server"])?;
     }

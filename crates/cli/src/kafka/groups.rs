@@ -22,10 +22,8 @@ const OPTIONS: &[OptionSpec] = &[
 const TYPES: &[&str] = &["classic", "consumer", "share", "streams"];
 
 pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
-    let options = Options::parse(OPTIONS, arguments)?;
-    if let Some(code) = options.help_or_version(console, "This tool helps to list groups of all types.")? {
-        return Ok(code);
-    }
+    let purpose = "This tool helps to list groups of all types.";
+    let Some(options) = Options::read(OPTIONS, arguments, purpose, console)? else { return Ok(0) };
     check(&options)?;
     let group_type = options.value("group-type")?.or(["share", "streams"].into_iter().find(|name| options.has(name)));
     let protocol = options.value("protocol")?;

@@ -35,12 +35,9 @@ const OPTIONS: &[OptionSpec] = &[
 ];
 
 pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
-    let options = Options::parse(OPTIONS, arguments)?;
     let purpose = "This tool attempts to elect a new leader for a set of topic partitions. The type of elections \
                    supported are preferred replicas and unclean replicas.";
-    if let Some(code) = options.help_or_version(console, purpose)? {
-        return Ok(code);
-    }
+    let Some(options) = Options::read(OPTIONS, arguments, purpose, console)? else { return Ok(0) };
     check(&options)?;
     let (election, name) = election(options.value("election-type")?.unwrap_or_default())?;
     let partitions = match (options.value("path-to-json-file")?, options.value("topic")?) {

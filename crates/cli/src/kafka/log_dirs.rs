@@ -9,17 +9,13 @@ use vltava_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult
 use super::connection::reach;
 use super::exceptions::{self, java_text};
 use super::names::join;
-use super::options::{OptionSpec, Options, flag, value};
+use super::options::{OptionSpec, Options, bootstrap_server, flag, value};
 use crate::bootstrap::Target;
 use crate::console::Console;
 use crate::error::Failure;
 
 const OPTIONS: &[OptionSpec] = &[
-    value(
-        "bootstrap-server",
-        "The server(s) to use for bootstrapping",
-        "REQUIRED: The bootstrap brokers, as host:port, separated by commas.",
-    ),
+    bootstrap_server("The server(s) to use for bootstrapping"),
     value("command-config", "Admin client property file", "A properties file with settings of the client."),
     flag("describe", "REQUIRED: Describe the log directories."),
     value("topic-list", "Topic list", "The topics, separated by commas. All if not given."),
@@ -27,11 +23,8 @@ const OPTIONS: &[OptionSpec] = &[
 ];
 
 pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
-    let options = Options::parse(OPTIONS, arguments)?;
     let purpose = "This tool helps to query log directory usage on the specified brokers.";
-    if let Some(code) = options.help_or_version(console, purpose)? {
-        return Ok(code);
-    }
+    let Some(options) = Options::read(OPTIONS, arguments, purpose, console)? else { return Ok(0) };
     options.require(&["bootstrap-server", "describe"])?;
     let listed = |name: &str| -> Result<BTreeSet<String>, Failure> {
         let list = options.value(name)?.unwrap_or_default();

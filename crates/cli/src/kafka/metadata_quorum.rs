@@ -11,7 +11,7 @@ use vltava_types::{HostPort, Uuid};
 
 use super::connection::{describe_nodes, needs_broker, reach_either};
 use super::exceptions::java_text;
-use super::subcommands::{Command, Grammar, Request, option, switch};
+use super::subcommands::{Command, Grammar, option, switch};
 use crate::bootstrap::Target;
 use crate::console::Console;
 use crate::error::Failure;
@@ -53,13 +53,7 @@ const GRAMMAR: Grammar = Grammar {
 };
 
 pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
-    let parsed = match GRAMMAR.parse(arguments)? {
-        Request::Run(parsed) => parsed,
-        Request::Help(text) => {
-            console.text(text)?;
-            return Ok(0);
-        }
-    };
+    let Some(parsed) = GRAMMAR.read(arguments, console)? else { return Ok(0) };
     GRAMMAR.require(&parsed, &["--bootstrap-server", "--bootstrap-controller"])?;
     let refuse = |message: &str| Err(Failure::Message(message.to_owned()));
     if parsed.command != "describe" {

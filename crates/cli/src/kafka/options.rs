@@ -4,6 +4,7 @@
 use std::fmt::Write as _;
 use std::str::FromStr;
 
+use crate::console::Console;
 use crate::error::Failure;
 
 /// What may follow an option.
@@ -40,6 +41,11 @@ pub const fn value(name: &'static str, describes: &'static str, help: &'static s
 #[must_use]
 pub const fn maybe_value(name: &'static str, describes: &'static str, help: &'static str) -> OptionSpec {
     OptionSpec { name, argument: Argument::Optional(describes), help }
+}
+
+/// The required `--bootstrap-server`. Each of Kafka's tools describes its argument in other words.
+pub(super) const fn bootstrap_server(describes: &'static str) -> OptionSpec {
+    value("bootstrap-server", describes, "REQUIRED: The bootstrap brokers, as host:port, separated by commas.")
 }
 
 /// The options that were given.
@@ -90,6 +96,18 @@ impl Options {
         Ok(options)
     }
 
+    /// As [`Options::parse`], followed by [`Options::help_or_version`]. `None` if the tool has nothing more to do.
+    pub(super) fn read(
+        specs: &'static [OptionSpec],
+        arguments: &[String],
+        purpose: &str,
+        console: &mut Console<'_>,
+    ) -> Result<Option<Self>, Failure> {
+        let options = Self::parse(specs, arguments)?;
+        let exit_code = options.help_or_version(console, purpose)?;
+        Ok(exit_code.is_none().then_some(options))
+    }
+
     fn find(&self, name: &str) -> Option<(&'static str, Argument)> {
         match name {
             "help" => Some(("help", Argument::None)),
@@ -134,11 +152,7 @@ impl Options {
     }
 
     /// Handles `--help`, `--version` and an empty command line. Returns the exit code if the tool should stop.
-    pub fn help_or_version(
-        &self,
-        console: &mut crate::console::Console<'_>,
-        purpose: &str,
-    ) -> Result<Option<u8>, Failure> {
+    pub fn help_or_version(&self, console: &mut Console<'_>, purpose: &str) -> Result<Option<u8>, Failure> {
         if self.is_empty || self.has("help") {
             return Err(self.usage(purpose));
         }

@@ -17,7 +17,7 @@ use vltava_client::admin::{ByPartition, Partition};
 use super::connection::reach;
 use super::exceptions::{self, java_text};
 use super::json;
-use super::options::{OptionSpec, Options, flag, value};
+use super::options::{OptionSpec, Options, bootstrap_server, flag, value};
 use crate::bootstrap::Target;
 use crate::console::Console;
 use crate::error::Failure;
@@ -33,11 +33,7 @@ const OPTIONS: &[OptionSpec] = &[
     flag("execute", "Move partitions as --reassignment-json-file says."),
     flag("cancel", "Cancel the moves of --reassignment-json-file that are in progress."),
     flag("list", "List all moves in progress."),
-    value(
-        "bootstrap-server",
-        "Server(s) to use for bootstrapping",
-        "REQUIRED: The bootstrap brokers, as host:port, separated by commas.",
-    ),
+    bootstrap_server("Server(s) to use for bootstrapping"),
     value("bootstrap-controller", "bootstrap controller to connect to", "Not supported: ask the brokers."),
     value("command-config", "Admin client property file", "A properties file with settings of the client."),
     value(
@@ -70,11 +66,8 @@ const ACTIONS: &[&str] = &["generate", "execute", "verify", "cancel", "list"];
 const TIMEOUT_MS: u64 = 10_000;
 
 pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
-    let options = Options::parse(OPTIONS, arguments)?;
     let purpose = "This tool helps to move topic partitions between replicas.";
-    if let Some(code) = options.help_or_version(console, purpose)? {
-        return Ok(code);
-    }
+    let Some(options) = Options::read(OPTIONS, arguments, purpose, console)? else { return Ok(0) };
     let action = check(&options)?;
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     let mut settings = options.value("command-config")?.map(read_settings).transpose()?.unwrap_or_default();

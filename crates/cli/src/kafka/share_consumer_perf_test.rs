@@ -66,10 +66,8 @@ struct Run {
 }
 
 pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
-    let options = Options::parse(OPTIONS, arguments)?;
-    if let Some(code) = options.help_or_version(console, "This tool measures the throughput of share consumers.")? {
-        return Ok(code);
-    }
+    let purpose = "This tool measures the throughput of share consumers.";
+    let Some(options) = Options::read(OPTIONS, arguments, purpose, console)? else { return Ok(0) };
     options.require(&["topic", "bootstrap-server"])?;
     for (old, new) in [("messages", "num-records"), ("consumer.config", "command-config")] {
         options.conflict(old, &[new])?;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use vltava_host::{fs, random};
 use vltava_types::Uuid;
 
-use super::subcommands::{Argument, Command, Grammar, Parsed, Request, option};
+use super::subcommands::{Argument, Command, Grammar, Parsed, option};
 use crate::console::Console;
 use crate::error::Failure;
 use crate::settings_file::{read_settings, read_unresolved};
@@ -64,13 +64,7 @@ const GRAMMAR: Grammar = Grammar {
 };
 
 pub fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
-    let parsed = match GRAMMAR.parse(&with_argument_files(arguments)?)? {
-        Request::Run(parsed) => parsed,
-        Request::Help(text) => {
-            console.text(text)?;
-            return Ok(0);
-        }
-    };
+    let Some(parsed) = GRAMMAR.read(&with_argument_files(arguments)?, console)? else { return Ok(0) };
     match parsed.command {
         "random-uuid" => {
             console.line(random_id())?;

@@ -34,11 +34,8 @@ const OPTIONS: &[OptionSpec] = &[
 const PLACES: [&str; 5] = ["to-earliest", "to-latest", "to-offset", "to-datetime", "by-duration"];
 
 pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
-    let options = Options::parse(OPTIONS, arguments)?;
     let purpose = "This tool resets a stopped stream application, so that it processes its input again.";
-    if let Some(code) = options.help_or_version(console, purpose)? {
-        return Ok(code);
-    }
+    let Some(options) = Options::read(OPTIONS, arguments, purpose, console)? else { return Ok(0) };
     options.require(&["application-id"])?;
     options.conflict("command-config", &["config-file"])?;
     let id = options.value("application-id")?.unwrap_or_default();

@@ -3,6 +3,7 @@
 
 use std::str::FromStr;
 
+use crate::console::Console;
 use crate::error::Failure;
 
 /// An option of a tool or of one of its commands.
@@ -60,6 +61,15 @@ pub enum Request {
 }
 
 impl Grammar {
+    /// `None` if the command line asks for the help, which this prints.
+    pub fn read(&self, words: &[String], console: &mut Console<'_>) -> Result<Option<Parsed>, Failure> {
+        match self.parse(words)? {
+            Request::Run(parsed) => return Ok(Some(parsed)),
+            Request::Help(text) => console.text(text)?,
+        }
+        Ok(None)
+    }
+
     pub fn parse(&self, words: &[String]) -> Result<Request, Failure> {
         let mut command: Option<&Command> = None;
         let mut given = vec![];

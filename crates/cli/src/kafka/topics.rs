@@ -17,18 +17,14 @@ use vltava_types::{ErrorCode, Uuid};
 use super::connection::reach;
 use super::exceptions;
 use super::names::{self, Filter, join};
-use super::options::{OptionSpec, Options, flag, value};
+use super::options::{OptionSpec, Options, bootstrap_server, flag, value};
 use crate::bootstrap::Target;
 use crate::console::Console;
 use crate::error::Failure;
 use description::{Configs, Known, Report, description};
 
 const OPTIONS: &[OptionSpec] = &[
-    value(
-        "bootstrap-server",
-        "server to connect to",
-        "REQUIRED: The bootstrap brokers, as host:port, separated by commas.",
-    ),
+    bootstrap_server("server to connect to"),
     value("command-config", "command config property file", "A properties file with settings of the client."),
     flag("list", "List all topics."),
     flag("create", "Create a topic."),
@@ -101,10 +97,8 @@ impl From<std::io::Error> for TopicError {
 }
 
 pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
-    let options = Options::parse(OPTIONS, arguments)?;
-    if let Some(code) = options.help_or_version(console, "Create, delete, describe, or change a topic.")? {
-        return Ok(code);
-    }
+    let purpose = "Create, delete, describe, or change a topic.";
+    let Some(options) = Options::read(OPTIONS, arguments, purpose, console)? else { return Ok(0) };
     check(&options, console)?;
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     let connection = Target::new(bootstrap, options.value("command-config")?)?;

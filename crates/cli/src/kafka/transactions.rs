@@ -14,7 +14,7 @@ use vltava_types::{ProducerEpoch, ProducerId};
 
 use super::connection::reach;
 use super::exceptions::java_text;
-use super::subcommands::{Argument, Command, Grammar, Parsed, Request, option};
+use super::subcommands::{Argument, Command, Grammar, Parsed, option};
 use crate::bootstrap::Target;
 use crate::console::Console;
 use crate::error::Failure;
@@ -80,21 +80,17 @@ const GRAMMAR: Grammar = Grammar {
 };
 
 pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
-    let text = match GRAMMAR.parse(arguments)? {
-        Request::Help(text) => text,
-        Request::Run(parsed) => {
-            let bootstrap = GRAMMAR.require(&parsed, &["--bootstrap-server"])?;
-            let connection = Target::new(bootstrap, parsed.value("--command-config"))?;
-            let admin = &mut reach(&connection, console).await?;
-            match parsed.command {
-                "list" => list(admin, &parsed).await?,
-                "describe" => describe(admin, &parsed).await?,
-                "describe-producers" => describe_producers(admin, &parsed).await?,
-                "find-hanging" => hanging::find(admin, &parsed).await?,
-                "abort" => return abort(admin, &parsed).await.map(|()| 0),
-                _ => return force_terminate(admin, &parsed).await.map(|()| 0),
-            }
-        }
+    let Some(parsed) = GRAMMAR.read(arguments, console)? else { return Ok(0) };
+    let bootstrap = GRAMMAR.require(&parsed, &["--bootstrap-server"])?;
+    let connection = Target::new(bootstrap, parsed.value("--command-config"))?;
+    let admin = &mut reach(&connection, console).await?;
+    let text = match parsed.command {
+        "list" => list(admin, &parsed).await?,
+        "describe" => describe(admin, &parsed).await?,
+        "describe-producers" => describe_producers(admin, &parsed).await?,
+        "find-hanging" => hanging::find(admin, &parsed).await?,
+        "abort" => return abort(admin, &parsed).await.map(|()| 0),
+        _ => return force_terminate(admin, &parsed).await.map(|()| 0),
     };
     console.text(text)?;
     Ok(0)
