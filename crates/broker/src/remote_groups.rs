@@ -68,7 +68,7 @@ async fn positions(broker: &Broker, group: &str, is_share_group: bool) -> Result
     }
     let fetched =
         broker.groups.offset_fetch(make!(OffsetFetchRequestGroup { group_id: group.into(), topics: None })).await?;
-    check(fetched.error_code)?;
+    ErrorCode::check(fetched.error_code)?;
     let (image, mut positions) = (broker.image(), vec![]);
     for topic in fetched.topics {
         let stored_id = Some(TopicId::from_wire(topic.topic_id)).filter(|id| !id.is_zero());
@@ -111,16 +111,13 @@ async fn commit(broker: &Broker, group: &Group<TopicId>) -> Result<(), ErrorCode
         make!(OffsetCommitRequest { group_id: group.id.as_str().into(), generation_id_or_member_epoch: -1, topics });
     let caller = Caller { version: OFFSET_COMMIT_VERSION, client_id: String::new(), client_host: String::new() };
     let response = broker.groups.offset_commit(caller, request).await?;
-    response.topics.iter().flat_map(|topic| &topic.partitions).try_for_each(|partition| check(partition.error_code))
+    response
+        .topics
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .try_for_each(|partition| ErrorCode::check(partition.error_code))
 }
 
 const fn partition_of(position: &Position<TopicId>) -> TopicPartition {
     TopicPartition { topic_id: position.topic, partition: PartitionIndex(position.partition) }
-}
-
-fn check(code: i16) -> Result<(), ErrorCode> {
-    match ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError) {
-        ErrorCode::None => Ok(()),
-        error => Err(error),
-    }
 }

@@ -40,7 +40,7 @@ impl Security {
         let node_listeners = config.node_listeners();
         let of_clients = || config.listeners.iter().map(|listener| (&listener.name, listener.security_protocol));
         let of_nodes = || node_listeners.iter().map(|listener| (&listener.name, listener.security_protocol));
-        let needs_jaas = of_clients().chain(of_nodes()).any(|(_, protocol)| uses_sasl(protocol));
+        let needs_jaas = of_clients().chain(of_nodes()).any(|(_, protocol)| protocol.uses_sasl());
         let jaas = if needs_jaas { JaasFile::of_server() } else { JaasFile::default() };
         let settings = |(name, protocol)| ListenerSettings { config, jaas: &jaas, name, protocol };
 
@@ -279,9 +279,11 @@ struct ListenerSettings<'a> {
 
 impl ListenerSettings<'_> {
     fn server(&self) -> io::Result<SecuredListener> {
-        let tls = uses_tls(self.protocol).then(|| tls::Acceptor::new(&|name| self.tls_setting(name)));
-        let sasl =
-            uses_sasl(self.protocol).then(|| sasl::ServerConfig::new(&|name| self.setting(name), self.name, self.jaas));
+        let tls = self.protocol.uses_tls().then(|| tls::Acceptor::new(&|name| self.tls_setting(name)));
+        let sasl = self
+            .protocol
+            .uses_sasl()
+            .then(|| sasl::ServerConfig::new(&|name| self.setting(name), self.name, self.jaas));
         let tls = tls.transpose().map_err(|error| self.error(error))?;
         Ok(SecuredListener::new(self.name.to_owned(), tls, sasl.transpose().map_err(|error| self.error(error))?))
     }
@@ -299,8 +301,10 @@ impl ListenerSettings<'_> {
         };
         let lookup = |name: &str| self.setting(name).or_else(|| first_enabled().filter(|_| name == mechanism_setting));
         let failed = |error: String| self.error(format!("this node cannot connect to other nodes: {error}"));
-        let tls = uses_tls(self.protocol).then(|| tls::Connector::new(&|name| self.tls_setting(name)));
-        let login = uses_sasl(self.protocol)
+        let tls = self.protocol.uses_tls().then(|| tls::Connector::new(&|name| self.tls_setting(name)));
+        let login = self
+            .protocol
+            .uses_sasl()
             .then(|| sasl::ClientConfig::for_listener(&lookup, self.name, mechanism_setting, self.jaas));
         Ok(Credentials::new(
             self.name.to_owned(),
@@ -332,12 +336,4 @@ impl ListenerSettings<'_> {
             format!("listener {} ({}): {error}", self.name, self.protocol.name()),
         )
     }
-}
-
-const fn uses_tls(protocol: SecurityProtocol) -> bool {
-    matches!(protocol, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl)
-}
-
-const fn uses_sasl(protocol: SecurityProtocol) -> bool {
-    matches!(protocol, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl)
 }

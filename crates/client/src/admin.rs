@@ -61,16 +61,18 @@ impl fmt::Display for ApiError {
     }
 }
 
+/// [`ApiError::check`] for a response, or a part of one, with the fields `error_code` and `error_message`.
+macro_rules! check_error {
+    ($response:ident) => {
+        $crate::ApiError::check($response.error_code, $response.error_message.as_ref())
+    };
+}
+use check_error;
+
 impl ApiError {
     /// Converts a response's error code and message to a result. An undefined code becomes `UnknownServerError`.
     pub fn check(code: i16, message: Option<&StrBytes>) -> Result<(), Self> {
-        match ErrorCode::from_code(code) {
-            Some(ErrorCode::None) => Ok(()),
-            known => Err(Self {
-                code: known.unwrap_or(ErrorCode::UnknownServerError),
-                message: message.map(ToString::to_string),
-            }),
-        }
+        ErrorCode::check(code).map_err(|code| Self { code, message: message.map(ToString::to_string) })
     }
 
     /// Whether a retry, later or at another broker, is expected to succeed. An unknown topic is not transient, because

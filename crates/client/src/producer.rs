@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use vltava_host::{clock, random, task};
 use vltava_protocol::batch::RecordHeader;
 use vltava_protocol::compression::Compression;
-use vltava_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, TimestampMs};
+use vltava_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, ProducerIdAndEpoch, TimestampMs};
 
 use crate::network::Network;
 use crate::{ApiError, ClusterView, Security, SettingError, Settings};
@@ -246,7 +246,7 @@ impl Producer {
     #[must_use]
     pub fn with_fixed_epoch(config: ProducerConfig, security: Security, id: ProducerId, epoch: ProducerEpoch) -> Self {
         let producer = Self::with_security(config, security);
-        producer.shared.pending.lock().accumulator.set_fixed_identity(queue::ProducerIdAndEpoch { id, epoch });
+        producer.shared.pending.lock().accumulator.set_fixed_identity(ProducerIdAndEpoch { id, epoch });
         producer
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-pub use vltava_types::HostPort;
+pub use vltava_types::{HostPort, SecurityProtocol};
 
 use super::reader::Reader;
 use crate::{BrokerConfig, Roles};
@@ -19,32 +19,6 @@ pub struct Listener {
     /// The address that is advertised to clients or other nodes.
     pub advertised: HostPort,
     pub security_protocol: SecurityProtocol,
-}
-
-/// How a listener is secured.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SecurityProtocol {
-    Plaintext,
-    Ssl,
-    SaslPlaintext,
-    SaslSsl,
-}
-
-impl SecurityProtocol {
-    /// Kafka's name.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Plaintext => "PLAINTEXT",
-            Self::Ssl => "SSL",
-            Self::SaslPlaintext => "SASL_PLAINTEXT",
-            Self::SaslSsl => "SASL_SSL",
-        }
-    }
-
-    fn from_name(name: &str) -> Option<Self> {
-        [Self::Plaintext, Self::Ssl, Self::SaslPlaintext, Self::SaslSsl].into_iter().find(|known| known.name() == name)
-    }
 }
 
 /// `NAME://host:port`, in order, each name once. Names are upper-cased as Kafka does.
@@ -86,9 +60,14 @@ pub(super) fn upper_case_list(reader: &Reader, property: &str) -> Vec<String> {
     reader.values().list(property).iter().map(|name| name.to_ascii_uppercase()).collect()
 }
 
+/// Unlike [`SecurityProtocol::from_name`], this accepts only upper case.
+fn protocol_named(name: &str) -> Option<SecurityProtocol> {
+    SecurityProtocol::ALL.into_iter().find(|protocol| protocol.name() == name)
+}
+
 /// The protocol of a listener. [`client_listeners`] reports a listener that has none, and that stops the start.
 pub(super) fn protocol_of(protocols: &BTreeMap<String, String>, listener: &str) -> SecurityProtocol {
-    protocols.get(listener).and_then(|name| SecurityProtocol::from_name(name)).unwrap_or(SecurityProtocol::Plaintext)
+    protocols.get(listener).and_then(|name| protocol_named(name)).unwrap_or(SecurityProtocol::Plaintext)
 }
 
 /// `listener.security.protocol.map`, or Kafka's default, in which a protocol's name maps to itself.
@@ -131,7 +110,7 @@ pub(super) fn client_listeners(
     let outgoing = controller_names.iter().filter(|name| protocols.contains_key(*name));
     for name in bound.iter().map(|(name, _)| name).chain(outgoing) {
         match protocols.get(name).map(String::as_str) {
-            Some(protocol) if SecurityProtocol::from_name(protocol).is_some() => {}
+            Some(protocol) if protocol_named(protocol).is_some() => {}
             Some(other) => reader.problem(format!("listener.security.protocol.map gives {name} as {other:?}")),
             None => reader.problem(format!("listener.security.protocol.map has no entry for {name}")),
         }

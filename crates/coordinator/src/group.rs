@@ -240,6 +240,7 @@ pub enum GroupCompletion {
 pub(crate) type Decision = crate::core::Decision<GroupCoordinator>;
 
 /// The groups whose state one partition of `__consumer_offsets` holds.
+#[derive(Default)]
 pub struct GroupCoordinator {
     config: GroupConfig,
     replicated: Replicated,
@@ -263,21 +264,7 @@ pub struct GroupCoordinator {
 impl GroupCoordinator {
     #[must_use]
     pub fn new(config: GroupConfig) -> Self {
-        Self {
-            config,
-            replicated: Replicated::default(),
-            pending_offsets: PendingOffsets::default(),
-            offset_index: OffsetIndex::default(),
-            offset_expiry: OffsetExpiry::default(),
-            live: BTreeMap::new(),
-            emptied: BTreeSet::new(),
-            consumers: ConsumerGroups::default(),
-            shares: ShareGroups::default(),
-            streams: StreamsGroups::default(),
-            timers: Timers::default(),
-            history: History::default(),
-            observation: None,
-        }
+        Self { config, ..Self::default() }
     }
 
     /// The replicated state, for tests and tools.

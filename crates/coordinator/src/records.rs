@@ -278,9 +278,5 @@ pub(crate) fn subscribed_topics(subscription: &[u8]) -> Result<Vec<String>, Reco
     let mut reader = Reader(subscription);
     let _version = reader.i16()?;
     let count = reader.array_length(false)?;
-    let mut topics = Vec::new();
-    for _ in 0..count {
-        topics.push(reader.string("topic")?);
-    }
-    Ok(topics)
+    (0..count).map(|_| reader.string("topic")).collect()
 }

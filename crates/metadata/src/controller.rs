@@ -122,7 +122,7 @@ impl Default for ControllerConfig {
 
 /// The active controller. It holds its settings and the volatile broker sessions, and no replicated state. Times are
 /// monotonic milliseconds.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Controller {
     config: ControllerConfig,
     sessions: Sessions,
@@ -142,20 +142,7 @@ pub struct Controller {
 impl Controller {
     #[must_use]
     pub fn new(config: ControllerConfig) -> Self {
-        Self {
-            config,
-            sessions: Sessions::default(),
-            handovers: Handovers::default(),
-            planned_elections: PlannedElections::default(),
-            requested_elections: BTreeSet::new(),
-            quorum: BTreeMap::new(),
-            last_running_ms: None,
-            next_balancing_ms: None,
-            next_growth_ms: None,
-            next_retry_ms: None,
-            name_collisions: NameCollisions::default(),
-            balancing: Balancing::default(),
-        }
+        Self { config, ..Self::default() }
     }
 
     /// Refuses new topics that differ from another only by case, for a file system that would give them one directory.

@@ -18,6 +18,7 @@ mod image;
 pub mod lineage;
 mod map;
 pub mod mirrors;
+pub mod quorum;
 pub mod quotas;
 mod random;
 mod record;

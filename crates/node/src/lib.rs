@@ -228,9 +228,7 @@ impl Node {
         node._reported_view = Some(reporter.observe(node.view()));
         Ok(node)
     }
-}
 
-impl Node {
     /// Waits for a fatal failure of the quorum member or the replica manager.
     pub async fn failed(&mut self) -> anyhow::Error {
         let logs_failed = async {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use vltava_broker::controller::{Controller, ControllerUnavailable, QuorumStatus, ReplicaStatus, Voters};
+use vltava_broker::controller::{Controller, ControllerUnavailable, QuorumStatus, Voters};
 use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::{ControllerError, ControllerRequest, ControllerResponse};
 use vltava_metadata::features::UpdateFeatures;
@@ -52,12 +52,11 @@ impl Controller for QuorumController {
     }
 
     fn quorum_status(&self) -> QuorumStatus {
-        quorum_status(self.quorum.status())
+        self.quorum.status()
     }
 
     fn voters(&self) -> Voters {
-        let vltava_quorum::Voters { sets, endpoints } = self.quorum.voters();
-        Voters { sets, endpoints }
+        self.quorum.voters()
     }
 
     fn last_address(&self, node_id: BrokerId) -> Option<SocketAddr> {
@@ -65,28 +64,6 @@ impl Controller for QuorumController {
     }
 
     fn leader_quorum_status(&self, deadline: Instant) -> BoxFuture<'_, Result<QuorumStatus, ControllerUnavailable>> {
-        Box::pin(
-            async move { self.contact.leader_status(deadline).await.map(quorum_status).ok_or(ControllerUnavailable) },
-        )
-    }
-}
-
-fn quorum_status(status: vltava_quorum::QuorumStatus) -> QuorumStatus {
-    QuorumStatus {
-        leader: status.leader,
-        term: status.term,
-        high_watermark: status.high_watermark,
-        voters: status.voters.into_iter().map(replica_status).collect(),
-        observers: status.observers.into_iter().map(replica_status).collect(),
-    }
-}
-
-fn replica_status(status: vltava_quorum::ReplicaStatus) -> ReplicaStatus {
-    ReplicaStatus {
-        node_id: status.node_id,
-        directory_id: status.directory_id,
-        log_end_offset: status.log_end_offset,
-        last_fetch: status.last_fetch,
-        last_caught_up: status.last_caught_up,
+        Box::pin(async move { self.contact.leader_status(deadline).await.ok_or(ControllerUnavailable) })
     }
 }

@@ -31,7 +31,7 @@ fn listeners(config: &BrokerConfig) -> Vec<Listener> {
     let listener = |name: &str, protocol: SecurityProtocol, bind: &HostPort, authenticates: bool| Listener {
         name: name.to_owned(),
         is_loopback: bind.is_loopback(),
-        is_encrypted: matches!(protocol, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl),
+        is_encrypted: protocol.uses_tls(),
         authenticates: authenticates && config.authenticates(name, protocol),
     };
     let of_clients = config.listeners.iter().map(|it| {

@@ -14,6 +14,7 @@ use tonic::{Request, Response, Status, Streaming};
 use vltava_host::task;
 
 use crate::client::{NodeChannel, unary};
+use crate::positions::refuse;
 use crate::server::Routes;
 use crate::{CallError, MAX_MESSAGE_BYTES};
 
@@ -192,13 +193,6 @@ async fn serve_session<H: ControllerHandler>(
     };
     if let (true, Some(node_id)) = (was_reset, node_id) {
         handler.session_reset(node_id);
-    }
-}
-
-fn refuse(error: CallError) -> Status {
-    match error {
-        CallError::Refused(reason) => Status::failed_precondition(reason),
-        CallError::Unreachable(reason) => Status::unavailable(reason),
     }
 }
 

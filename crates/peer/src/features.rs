@@ -12,7 +12,7 @@ use vltava_metadata::features::{FeatureUpdate, SupportedFeatures, UpdateFeatures
 use vltava_types::ErrorCode;
 
 use crate::client::{Destination, NodeChannel, unary};
-use crate::raft::refuse;
+use crate::positions::refuse;
 use crate::server::Routes;
 use crate::{CallError, Plane};
 
@@ -67,10 +67,8 @@ pub async fn update(
         let message = "The active controller does not support feature updates. Upgrade every node first.".to_owned();
         return Ok(Err(ControllerError { code: ErrorCode::InvalidUpdateVersion, message }));
     };
-    Ok(match ErrorCode::from_code(short(response.error_code)?).unwrap_or(ErrorCode::UnknownServerError) {
-        ErrorCode::None => Ok(()),
-        code => Err(ControllerError { code, message: response.error_message }),
-    })
+    let outcome = ErrorCode::check(short(response.error_code)?);
+    Ok(outcome.map_err(|code| ControllerError { code, message: response.error_message }))
 }
 
 struct Service<H> {

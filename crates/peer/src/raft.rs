@@ -17,6 +17,7 @@ use vltava_types::{BrokerId, IncarnationId};
 use crate::client::{Destination, NodeChannel, unary};
 use crate::connector::Connector;
 use crate::controller::ControllerClient;
+use crate::positions::refuse;
 use crate::server::Routes;
 use crate::{CallError, MAX_MESSAGE_BYTES, Plane};
 
@@ -313,13 +314,6 @@ impl<H: RaftHandler> messages::raft_server::Raft for Service<H> {
 
 fn answer<T>(result: Result<T, CallError>) -> Result<Response<T>, Status> {
     result.map(Response::new).map_err(refuse)
-}
-
-pub(crate) fn refuse(error: CallError) -> Status {
-    match error {
-        CallError::Refused(reason) => Status::failed_precondition(reason),
-        CallError::Unreachable(reason) => Status::unavailable(reason),
-    }
 }
 
 pub(crate) mod messages {

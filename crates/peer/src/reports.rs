@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
 use vltava_host::task;
 
 use crate::client::{Destination, NodeChannel, unary};
+use crate::features::if_implemented;
 use crate::server::Routes;
 use crate::{CallError, MAX_MESSAGE_BYTES, Plane};
 
@@ -34,25 +35,21 @@ pub fn add_routes(routes: Routes, handler: Arc<dyn ReportsHandler>) -> Routes {
 /// `None` for a release without the service.
 pub async fn read(to: &impl Destination, deadline: Duration) -> Result<Option<Bytes>, CallError> {
     let mut client = client(to);
-    unary(deadline, ReadRequest {}, |request| async move { if_supported(client.read(request).await) }).await
+    let response =
+        unary(deadline, ReadRequest {}, |request| async move { if_implemented(client.read(request).await) }).await?;
+    Ok(response.map(|response| response.json))
 }
 
 /// `None` for a release without events.
 pub async fn read_events(to: &impl Destination, json: Bytes, deadline: Duration) -> Result<Option<Bytes>, CallError> {
     let mut client = client(to);
-    let call = |request| async move { if_supported(client.read_events(request).await) };
-    unary(deadline, ReadEventsRequest { json }, call).await
+    let call = |request| async move { if_implemented(client.read_events(request).await) };
+    let response = unary(deadline, ReadEventsRequest { json }, call).await?;
+    Ok(response.map(|response| response.json))
 }
 
 fn client(to: &impl Destination) -> ReportsClient<NodeChannel> {
     ReportsClient::new(NodeChannel::new(to, Plane::Data)).max_decoding_message_size(MAX_MESSAGE_BYTES)
-}
-
-fn if_supported(answer: Result<Response<ReadResponse>, Status>) -> Result<Response<Option<Bytes>>, Status> {
-    match answer {
-        Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
-        answer => answer.map(|response| response.map(|response| Some(response.json))),
-    }
 }
 
 struct Service(Arc<dyn ReportsHandler>);

@@ -162,21 +162,24 @@ pub fn encode_response<R: KafkaResponse + Any>(
     response: &R,
 ) -> Result<Bytes, EncodeError> {
     assert_eq!(R::API_KEY.value(), api.code(), "a response answers the request of the same key");
+    let header_version = api.response_header_version(version);
     match (response as &dyn Any).downcast_ref() {
-        Some(described) if version >= 1 => encode_frame(api, version, correlation_id, &WithAssignorNames(described)),
-        _ => encode_frame(api, version, correlation_id, response),
+        Some(described) if version >= 1 => {
+            encode_frame(header_version, version, correlation_id, &WithAssignorNames(described))
+        }
+        _ => encode_frame(header_version, version, correlation_id, response),
     }
 }
 
-fn encode_frame(
-    api: ApiKey,
+pub(crate) fn encode_frame(
+    header_version: i16,
     version: i16,
     correlation_id: i32,
     response: &impl KafkaEncode,
 ) -> Result<Bytes, EncodeError> {
     let mut header = ResponseHeader::default();
     header.correlation_id = correlation_id;
-    let header_version = ApiVersion::new(api.response_header_version(version));
+    let header_version = ApiVersion::new(header_version);
     let version = ApiVersion::new(version);
 
     let length = header.encoded_len(header_version)? + response.encoded_len(version)?;

@@ -3,10 +3,11 @@
 //! These APIs are not advertised, so a client that negotiates versions never sends them. Any other client gets Kafka's
 //! error code if the response has a field for one. Otherwise its connection is closed, as Kafka does for disabled APIs.
 
-use bytes::{Bytes, BytesMut};
-use kafka_wire_core::{ApiVersion, EncodeError, Encoder, KafkaEncode};
+use bytes::Bytes;
+use kafka_wire_core::ApiVersion;
 use vltava_types::ErrorCode;
 
+use crate::frame::encode_frame;
 use crate::messages::*;
 
 /// Declares each API's key, its response type, and the error that Kafka returns when the feature is disabled.
@@ -15,12 +16,13 @@ macro_rules! refusals {
         /// The frame that refuses a request of this key and version, if there is one.
         #[must_use]
         pub fn refuse(api_key: i16, version: i16, correlation_id: i32) -> Option<Bytes> {
-            let version = ApiVersion::new(version);
+            let api_version = ApiVersion::new(version);
             match api_key {
-                $($key if $response::supports(version) => {
+                $($key if $response::supports(api_version) => {
                     let mut response = $response::default();
                     response.error_code = ErrorCode::$error.code();
-                    encode(version, correlation_id, &response).ok()
+                    let header_version = i16::from($response::is_flexible(api_version));
+                    encode_frame(header_version, version, correlation_id, &response).ok()
                 })*
                 _ => None,
             }
@@ -31,20 +33,6 @@ macro_rules! refusals {
 refusals! {
     71 GetTelemetrySubscriptionsResponse UnsupportedVersion;
     72 PushTelemetryResponse UnsupportedVersion;
-}
-
-fn encode<R: KafkaResponse>(version: ApiVersion, correlation_id: i32, response: &R) -> Result<Bytes, EncodeError> {
-    let mut header = ResponseHeader::default();
-    header.correlation_id = correlation_id;
-    let header_version = ApiVersion::new(i16::from(R::is_flexible(version)));
-    let length = header.encoded_len(header_version)? + response.encoded_len(version)?;
-    let prefix = i32::try_from(length).map_err(|_| EncodeError::FrameTooLarge { bytes: length })?;
-    let mut buffer = BytesMut::with_capacity(4 + length);
-    buffer.extend_from_slice(&prefix.to_be_bytes());
-    let mut encoder = Encoder::new(&mut buffer);
-    header.encode(&mut encoder, header_version)?;
-    response.encode(&mut encoder, version)?;
-    Ok(buffer.freeze())
 }
 
 #[cfg(test)]

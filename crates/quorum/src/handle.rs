@@ -18,6 +18,7 @@ use vltava_host::schedule::{JobStatus, Scheduler};
 use vltava_host::task::{self, critical};
 use vltava_metadata::controller::{Controller, ControllerError, ControllerRequest, ControllerResponse, ElectionWait};
 use vltava_metadata::features::UpdateFeatures;
+use vltava_metadata::quorum::{QuorumStatus, Voters};
 use vltava_metadata::{ClusterImage, Endpoint, codec};
 use vltava_peer::controller::ControllerReply;
 use vltava_peer::server::{PlaneServer, Routes};
@@ -30,8 +31,8 @@ use crate::controller::features::FeatureService;
 use crate::controller::session::{self, MAX_QUEUED_HEARTBEATS, SessionCall};
 use crate::membership::identity::Identity;
 use crate::membership::standalone::{self, SeparateCluster};
-use crate::membership::status::{self, QuorumStatus};
-use crate::membership::voters::{self, Voters};
+use crate::membership::status;
+use crate::membership::voters;
 use crate::membership::{self, HANDOVER_DEADLINE, MAX_QUEUED_JOINS, formation, successor, voter_logs};
 use crate::raft::admission::Admission;
 use crate::raft::election_delay::ElectionDelay;
@@ -107,17 +108,7 @@ pub struct Handle {
 }
 
 struct Inner {
-    identity: Arc<Identity>,
-    raft: Raft,
-    control_plane: Mutex<Option<Arc<PlaneServer>>>,
-    images: watch::Receiver<Arc<ClusterImage>>,
-    role_state: watch::Receiver<RoleState>,
-    leader: watch::Receiver<Option<BrokerId>>,
-    requests: mpsc::Sender<Request>,
-    session: mpsc::Sender<SessionCall>,
-    features: Arc<FeatureService>,
-    stop_reason: watch::Receiver<Option<String>>,
-    scheduler: Scheduler,
+    parts: Parts,
     runtime: Mutex<Option<task::Isolated>>,
     stop: watch::Sender<bool>,
 }
@@ -173,34 +164,7 @@ impl Handle {
         let member = run(config, controller, has_data, started, stopped);
         let runtime = task::spawn_isolated("quorum", THREADS, member)?;
         let parts = start.await.map_err(|_| StartError::Consensus("the quorum's runtime ended".to_owned()))??;
-        let Parts {
-            identity,
-            raft,
-            control_plane,
-            images,
-            role_state,
-            leader,
-            requests,
-            session,
-            features,
-            stop_reason,
-            scheduler,
-        } = parts;
-        let inner = Inner {
-            identity,
-            raft,
-            control_plane: Mutex::new(Some(control_plane)),
-            images,
-            role_state,
-            leader,
-            requests,
-            session,
-            features,
-            stop_reason,
-            scheduler,
-            runtime: Mutex::new(Some(runtime)),
-            stop,
-        };
+        let inner = Inner { parts, runtime: Mutex::new(Some(runtime)), stop };
         Ok(Self { inner: Arc::new(inner) })
     }
 
@@ -208,31 +172,31 @@ impl Handle {
     /// [`Handle::shutdown`].
     #[must_use]
     pub fn control_plane(&self) -> Option<Arc<PlaneServer>> {
-        self.inner.control_plane.lock().clone()
+        self.inner.parts.control_plane.lock().clone()
     }
 
     /// Every committed image, newest last. A receiver may skip images but never sees them out of order.
     #[must_use]
     pub fn images(&self) -> watch::Receiver<Arc<ClusterImage>> {
-        self.inner.images.clone()
+        self.inner.parts.images.clone()
     }
 
     /// The quorum's leader as this node knows it.
     #[must_use]
     pub fn leader(&self) -> watch::Receiver<Option<BrokerId>> {
-        self.inner.leader.clone()
+        self.inner.parts.leader.clone()
     }
 
     /// The id of this node's metadata directory.
     #[must_use]
     pub fn directory_id(&self) -> DirectoryId {
-        self.inner.identity.directory_id
+        self.inner.parts.identity.directory_id
     }
 
     /// Empty until this node has become part of a cluster.
     #[must_use]
     pub fn cluster_id(&self) -> String {
-        self.inner.identity.cluster_id()
+        self.inner.parts.identity.cluster_id()
     }
 
     /// Sends a request to the active controller, and retries across leader changes until `deadline`. After an error the
@@ -260,10 +224,10 @@ impl Handle {
     ) -> Result<Result<(), ControllerError>, Unavailable> {
         let attempts = async {
             loop {
-                let leader = metrics::role_state(&self.inner.raft).leader;
+                let leader = metrics::role_state(&self.inner.parts.raft).leader;
                 if let Some(leader) = leader
                     && let Some(outcome) =
-                        self.inner.features.send_update(leader, request.clone(), ATTEMPT_DEADLINE).await
+                        self.inner.parts.features.send_update(leader, request.clone(), ATTEMPT_DEADLINE).await
                 {
                     return outcome;
                 }
@@ -275,57 +239,60 @@ impl Handle {
 
     /// Waits until this node's log is known to belong to the configured quorum. The node must not serve before that.
     pub async fn confirm_voters(&self) -> Result<(), SeparateCluster> {
-        standalone::confirm_voters(&self.inner.identity, &self.inner.raft, &self.inner.images).await
+        standalone::confirm_voters(&self.inner.parts.identity, &self.inner.parts.raft, &self.inner.parts.images).await
     }
 
     /// This node's local view of the quorum.
     #[must_use]
     pub fn status(&self) -> QuorumStatus {
-        status::current(self.inner.identity.node_id, &metrics::current(&self.inner.raft))
+        status::current(self.inner.parts.identity.node_id, &metrics::current(&self.inner.parts.raft))
     }
 
     /// This node's part in the quorum, for metrics.
     #[must_use]
     pub fn activity(&self) -> Activity {
-        let metrics = metrics::current(&self.inner.raft);
-        let transfer_failures = self.inner.identity.transfer_failures.lock().reports;
-        self.inner.identity.commits.lock().activity(&metrics, transfer_failures, Instant::now())
+        let metrics = metrics::current(&self.inner.parts.raft);
+        let transfer_failures = self.inner.parts.identity.transfer_failures.lock().reports;
+        self.inner.parts.identity.commits.lock().activity(&metrics, transfer_failures, Instant::now())
     }
 
     /// The quorum's periodic jobs on this node.
     #[must_use]
     pub fn jobs(&self) -> Vec<JobStatus> {
-        self.inner.scheduler.statuses()
+        self.inner.parts.scheduler.statuses()
     }
 
     /// What the balancer did up to a second ago, for metrics. `None` unless this node is the active controller.
     #[must_use]
     pub fn balancer_status(&self) -> Option<vltava_metadata::balancer::Status> {
-        self.inner.identity.balancer_status.lock().clone()
+        self.inner.parts.identity.balancer_status.lock().clone()
     }
 
     /// Why partitions had no leader up to a second ago. Empty unless this node is the active controller.
     #[must_use]
     pub fn election_waits(&self) -> Arc<[ElectionWait]> {
-        Arc::clone(&self.inner.identity.election_waits.lock())
+        Arc::clone(&self.inner.parts.identity.election_waits.lock())
     }
 
     /// The leader, if this node refuses it because their metadata logs contradict each other. The node then has no controller.
     #[must_use]
     pub fn refused_leader(&self) -> Option<BrokerId> {
-        metrics::role_state(&self.inner.raft).leader.filter(|id| self.inner.identity.refuses(*id)).map(broker_id)
+        metrics::role_state(&self.inner.parts.raft)
+            .leader
+            .filter(|id| self.inner.parts.identity.refuses(*id))
+            .map(broker_id)
     }
 
     /// The voters, as far as this node knows.
     #[must_use]
     pub fn voters(&self) -> Voters {
-        voters::current(&self.inner.identity, &metrics::current(&self.inner.raft))
+        voters::current(&self.inner.parts.identity, &metrics::current(&self.inner.parts.raft))
     }
 
     /// The address at which another node has last answered this one.
     #[must_use]
     pub fn last_address(&self, node_id: BrokerId) -> Option<SocketAddr> {
-        self.inner.identity.peers.known(self::node_id(node_id).ok()?)?.last_address()
+        self.inner.parts.identity.peers.known(self::node_id(node_id).ok()?)?.last_address()
     }
 
     /// Asks the leader for its view of the quorum. Retries until `deadline`.
@@ -345,13 +312,13 @@ impl Handle {
     /// Waits until this member has failed permanently, as after a disk failure, and returns the reason. The caller
     /// should then end the process, because a node cannot serve without metadata.
     pub async fn failed(&self) -> String {
-        let mut role_state = self.inner.role_state.clone();
-        let mut stop_reason = self.inner.stop_reason.clone();
+        let mut role_state = self.inner.parts.role_state.clone();
+        let mut stop_reason = self.inner.parts.stop_reason.clone();
         loop {
             if let Some(reason) = stop_reason.borrow_and_update().clone() {
                 return reason;
             }
-            if let Err(fatal) = &metrics::current(&self.inner.raft).running_state {
+            if let Err(fatal) = &metrics::current(&self.inner.parts.raft).running_state {
                 return fatal.to_string();
             }
             tokio::select! {
@@ -375,11 +342,11 @@ impl Handle {
     pub async fn shutdown(&self) {
         self.hand_over().await;
         let stopping = async {
-            voter_logs::update(&self.inner.identity).await;
-            self.inner.identity.is_stopping.store(true, Ordering::Relaxed);
-            let stopped = self.inner.raft.shutdown().await;
+            voter_logs::update(&self.inner.parts.identity).await;
+            self.inner.parts.identity.is_stopping.store(true, Ordering::Relaxed);
+            let stopped = self.inner.parts.raft.shutdown().await;
             // A failure loses no more than a crash does.
-            let _ = self.inner.identity.log_store.save_state().await;
+            let _ = self.inner.parts.identity.log_store.save_state().await;
             stopped
         };
         match timeout(RAFT_SHUTDOWN_TIMEOUT, stopping).await {
@@ -387,7 +354,7 @@ impl Handle {
             Ok(Err(error)) => tracing::warn!(%error, "raft did not shut down cleanly"),
             Err(_) => tracing::warn!("raft did not shut down in time: its disk is unresponsive or full"),
         }
-        self.inner.control_plane.lock().take();
+        self.inner.parts.control_plane.lock().take();
         self.inner.stop.send_replace(true);
         let runtime = self.inner.runtime.lock().take();
         if let Some(runtime) = runtime {
@@ -404,8 +371,8 @@ impl Inner {
         encoded: &Bytes,
         deadline: Instant,
     ) -> Option<ControllerResponse> {
-        let leader_id = metrics::role_state(&self.raft).leader.filter(|id| !self.identity.refuses(*id))?;
-        let mut leader = self.leader.clone();
+        let leader_id = metrics::role_state(&self.parts.raft).leader.filter(|id| !self.parts.identity.refuses(*id))?;
+        let mut leader = self.parts.leader.clone();
         tokio::select! {
             biased;
             response = self.ask(leader_id, request, encoded, deadline) => response,
@@ -422,19 +389,19 @@ impl Inner {
         encoded: &Bytes,
         deadline: Instant,
     ) -> Option<ControllerResponse> {
-        if leader_id == self.identity.node_id {
+        if leader_id == self.parts.identity.node_id {
             let (reply, answer) = oneshot::channel();
             let request = Request { request: request.clone(), reply };
-            self.requests.send(request).await.ok()?;
+            self.parts.requests.send(request).await.ok()?;
             return answer.await.ok().flatten();
         }
         let reply = if matches!(request, ControllerRequest::Heartbeat(_)) {
             let (reply, answer) = oneshot::channel();
-            self.session.send(SessionCall { request: encoded.clone(), reply }).await.ok()?;
+            self.parts.session.send(SessionCall { request: encoded.clone(), reply }).await.ok()?;
             answer.await.ok()?
         } else {
-            let call = self.identity.controller_call(encoded.clone());
-            let client = self.identity.peers.known(leader_id)?.controller();
+            let call = self.parts.identity.controller_call(encoded.clone());
+            let client = self.parts.identity.peers.known(leader_id)?.controller();
             client.call(call, deadline.saturating_duration_since(Instant::now())).await
         };
         match reply {
@@ -455,14 +422,14 @@ impl Inner {
 
     /// The presumed leader's status, if that node confirms that it is the leader.
     async fn leader_status(&self, deadline: Instant) -> Option<QuorumStatus> {
-        let metrics = metrics::current(&self.raft);
-        let leader_id = metrics.current_leader.filter(|id| !self.identity.refuses(*id))?;
-        let status = if leader_id == self.identity.node_id {
+        let metrics = metrics::current(&self.parts.raft);
+        let leader_id = metrics.current_leader.filter(|id| !self.parts.identity.refuses(*id))?;
+        let status = if leader_id == self.parts.identity.node_id {
             status::current(leader_id, &metrics)
         } else {
-            let client = self.identity.peers.known(leader_id)?;
+            let client = self.parts.identity.peers.known(leader_id)?;
             let answer = client.status(deadline.saturating_duration_since(Instant::now())).await.ok()?;
-            self.identity.check_cluster("", &answer.formation_id).ok()?;
+            self.parts.identity.check_cluster("", &answer.formation_id).ok()?;
             status::from_wire(answer).ok()?
         };
         (status.leader == Some(broker_id(leader_id))).then_some(status)
@@ -470,20 +437,21 @@ impl Inner {
 
     /// Transfers the leadership to the most up-to-date voter, which saves the cluster an election timeout.
     async fn hand_over(&self) {
-        let metrics = metrics::current(&self.raft);
+        let metrics = metrics::current(&self.parts.raft);
         // Without a majority, no successor can be elected.
-        let lacks_majority = metrics::majority_silence(&self.raft).is_some_and(|silence| silence > HANDOVER_DEADLINE);
+        let lacks_majority =
+            metrics::majority_silence(&self.parts.raft).is_some_and(|silence| silence > HANDOVER_DEADLINE);
         if metrics.state != ServerState::Leader || lacks_majority {
             return;
         }
         let Some(successor) = successor(&metrics) else {
             return;
         };
-        if self.raft.trigger().transfer_leader(successor).await.is_err() {
+        if self.parts.raft.trigger().transfer_leader(successor).await.is_err() {
             return;
         }
-        let mut leader = self.leader.clone();
-        let own_id = broker_id(self.identity.node_id);
+        let mut leader = self.parts.leader.clone();
+        let own_id = broker_id(self.parts.identity.node_id);
         let changed = leader.wait_for(|leader| leader.is_some_and(|leader| leader != own_id));
         if timeout(HANDOVER_DEADLINE, changed).await.is_err() {
             tracing::info!("no other voter took over the quorum's leadership in time");
@@ -502,7 +470,7 @@ impl Drop for Inner {
 struct Parts {
     identity: Arc<Identity>,
     raft: Raft,
-    control_plane: Arc<PlaneServer>,
+    control_plane: Mutex<Option<Arc<PlaneServer>>>,
     images: watch::Receiver<Arc<ClusterImage>>,
     role_state: watch::Receiver<RoleState>,
     leader: watch::Receiver<Option<BrokerId>>,
@@ -631,7 +599,7 @@ async fn start(
     Ok(Parts {
         identity,
         raft,
-        control_plane,
+        control_plane: Mutex::new(Some(control_plane)),
         images,
         role_state,
         leader,

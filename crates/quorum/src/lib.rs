@@ -40,14 +40,13 @@ mod testing;
 pub use controller::activity::Activity;
 pub use handle::{DEFAULT_ELECTION_TIMEOUT, Handle, QuorumConfig, StartError, Unavailable};
 pub use membership::standalone::SeparateCluster;
-pub use membership::status::{QuorumStatus, ReplicaStatus};
-pub use membership::voters::Voters;
 pub use store::damage::metadata_log_owner;
 #[cfg(vltava_sim)]
 pub use store::observer;
 #[cfg(vltava_sim)]
 pub use store::power_loss;
 pub use store::stored_member::StoredMember;
+pub use vltava_metadata::quorum::{QuorumStatus, ReplicaStatus, Voters};
 
 #[cfg(test)]
 vltava_testing::raise_open_file_limit!();

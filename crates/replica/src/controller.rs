@@ -1,16 +1,16 @@
 //! The broker's interface to the metadata quorum. The binary implements it with the quorum's handle.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
+use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::{ControllerError, ControllerRequest, ControllerResponse};
 use vltava_metadata::features::UpdateFeatures;
-use vltava_metadata::{ClusterImage, Endpoint};
-use vltava_types::{BrokerId, DirectoryId, ErrorCode, MetadataOffset, TimestampMs};
+pub use vltava_metadata::quorum::{QuorumStatus, ReplicaStatus, Voters};
+use vltava_types::{BrokerId, ErrorCode};
 
 /// The metadata quorum as a broker sees it.
 pub trait Controller: Send + Sync + 'static {
@@ -64,32 +64,3 @@ pub trait Controller: Send + Sync + 'static {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no active controller answered in time")]
 pub struct ControllerUnavailable;
-
-/// The voters and their endpoints.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Voters {
-    /// Every voter set that may currently be in use. A majority of any one of them is a quorum.
-    pub sets: Vec<BTreeSet<BrokerId>>,
-    pub endpoints: BTreeMap<BrokerId, Endpoint>,
-}
-
-/// The quorum's leader and each member's progress.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct QuorumStatus {
-    pub leader: Option<BrokerId>,
-    pub term: i64,
-    /// The committed metadata offset.
-    pub high_watermark: MetadataOffset,
-    pub voters: Vec<ReplicaStatus>,
-    pub observers: Vec<ReplicaStatus>,
-}
-
-/// A member of the quorum. Offsets and times are known on the leader only, and `None` elsewhere.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReplicaStatus {
-    pub node_id: BrokerId,
-    pub directory_id: DirectoryId,
-    pub log_end_offset: Option<MetadataOffset>,
-    pub last_fetch: Option<TimestampMs>,
-    pub last_caught_up: Option<TimestampMs>,
-}

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use vltava_metadata::configs::{CompressionType, TimestampType as ConfiguredTimestampType, TopicConfig};
+use vltava_metadata::configs::{CompressionType, TopicConfig};
 use vltava_metadata::mirrors::Phase;
-use vltava_protocol::batch::{CompressionPolicy, Origin, TimestampType, ValidationRules};
+use vltava_protocol::batch::{CompressionPolicy, Origin, ValidationRules};
 use vltava_protocol::compression::Compression;
 use vltava_replication::{Durability, ReplicationConfig};
 use vltava_storage::{Log, LogConfig};
@@ -75,10 +75,7 @@ impl PartitionConfig {
         ValidationRules {
             origin,
             now,
-            timestamp_type: match self.topic.message_timestamp_type {
-                ConfiguredTimestampType::CreateTime => TimestampType::CreateTime,
-                ConfiguredTimestampType::LogAppendTime => TimestampType::LogAppendTime,
-            },
+            timestamp_type: self.topic.message_timestamp_type,
             timestamp_before_max_ms: self.topic.message_timestamp_before_max_ms,
             timestamp_after_max_ms: self.topic.message_timestamp_after_max_ms,
             is_compacted: self.topic.is_compacted,

@@ -4,12 +4,11 @@ pub mod http_client;
 #[doc(hidden)]
 pub mod http_server;
 mod principal;
-mod protocol;
 pub mod sasl;
 pub mod tls;
 
 pub use principal::Principal;
-pub use protocol::SecurityProtocol;
+pub use vltava_types::SecurityProtocol;
 
 /// The `tracing` target of the audit log: logins, denials and administrative changes.
 pub const AUDIT: &str = "audit";

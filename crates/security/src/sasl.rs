@@ -43,6 +43,7 @@ pub use jaas::{JaasError, JaasFile, LoginModule};
 pub use outcome::{AuthenticationError, ClientError, Login, Step};
 pub use scram::{ScramCredential, ScramMechanism, ScramUsers};
 pub use server::{ServerConfig, ServerExchange};
+pub(crate) use settings::items;
 pub use settings::{ConfigError, Lookup};
 
 /// The SASL mechanisms that Vltava implements.

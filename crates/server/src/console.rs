@@ -6,7 +6,6 @@ use anyhow::{anyhow, ensure};
 use vltava_broker::config::{BrokerConfig, HostPort};
 use vltava_console::{Access, Config, Console, Hosts, Listener, RegistryAccess};
 use vltava_host::log::info;
-use vltava_security::SecurityProtocol;
 
 const CONNECT_URL: &str = "vltava.console.connect.url";
 const LISTENER_NAME: &str = "vltava.console.listener.name";
@@ -24,7 +23,7 @@ pub fn from_config(config: &BrokerConfig) -> anyhow::Result<Option<Console>> {
     let is_local = address.is_loopback();
     let listeners = config.listeners.iter().map(|listener| Listener {
         name: &listener.name,
-        protocol: SecurityProtocol::from_name(listener.security_protocol.name()).expect("both use Kafka's names"),
+        protocol: listener.security_protocol,
         advertised: listener.advertised.to_string(),
         is_inter_broker: listener.name == config.inter_broker_listener,
         properties: &config.properties,

@@ -10,7 +10,7 @@ pub mod separate;
 
 use std::sync::Arc;
 
-use vltava_broker::config::{BrokerConfig, SchemaRegistryListener, SecurityProtocol};
+use vltava_broker::config::{BrokerConfig, SchemaRegistryListener};
 use vltava_broker::lifecycle::BrokerState;
 use vltava_broker::schemas;
 use vltava_host::log::{info, warn};
@@ -69,7 +69,7 @@ pub fn start(node: &Node, bound: Option<Bound>) -> Option<Registry> {
 
 /// Where a client on this machine reaches the listener.
 pub fn url(settings: &SchemaRegistryListener) -> String {
-    let is_tls = matches!(settings.secured_as.security_protocol, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl);
+    let is_tls = settings.secured_as.security_protocol.uses_tls();
     let mut address = settings.address.clone();
     match address.host.as_str() {
         "" | "0.0.0.0" => address.host = "127.0.0.1".to_owned(),

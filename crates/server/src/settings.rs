@@ -149,6 +149,11 @@ fn file(named: Option<PathBuf>, is_anything_set: bool) -> Option<PathBuf> {
     named.or_else(mounted).or_else(default)
 }
 
+/// A property's trimmed value, unless it is empty.
+pub(crate) fn setting<'a>(config: &'a BrokerConfig, name: &str) -> Option<&'a str> {
+    config.properties.get(name).map(|value| value.trim()).filter(|value| !value.is_empty())
+}
+
 /// `name=value`.
 pub fn split_override(pair: &str) -> anyhow::Result<(String, String)> {
     match pair.split_once('=') {

@@ -14,6 +14,7 @@ mod search;
 mod session;
 mod stored;
 
+use crate::settings::setting;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
@@ -124,10 +125,6 @@ pub fn uses_discovery(config: &BrokerConfig) -> bool {
 /// Whether brokers on other hosts may find this one through ZooKeeper.
 pub fn may_span_hosts(properties: &BTreeMap<String, String>) -> bool {
     properties.get(CONNECT).is_some_and(|connect| !Ensemble::parse(connect).is_local())
-}
-
-fn setting<'a>(config: &'a BrokerConfig, name: &str) -> Option<&'a str> {
-    config.properties.get(name).map(|value| value.trim()).filter(|value| !value.is_empty())
 }
 
 /// The setting that names a quorum, as `name=value`.

@@ -65,7 +65,7 @@ const BALANCING_LIMIT: Duration = Duration::from_secs(600);
 const AUDIT_LIMIT: Duration = Duration::from_secs(300);
 
 /// The result of a run.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Report {
     pub violations: Vec<Violation>,
     /// A hash of all faults and of everything that clients observed. Identical runs have the same digest.
@@ -86,18 +86,7 @@ impl Report {
     /// The report of a run in which a broker or client panicked.
     #[must_use]
     pub fn of_panic(text: String) -> Self {
-        Self {
-            violations: vec![Violation { at: Duration::ZERO, kind: "panic", detail: text }],
-            digest: 0,
-            simulated: Duration::ZERO,
-            writes: 0,
-            acknowledged: 0,
-            operations: BTreeMap::new(),
-            notes: vec![],
-            recovery: None,
-            longest_pause: None,
-            balancing: Balancing::default(),
-        }
+        Self { violations: vec![Violation { at: Duration::ZERO, kind: "panic", detail: text }], ..Self::default() }
     }
 }
 

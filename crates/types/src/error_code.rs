@@ -33,6 +33,16 @@ macro_rules! error_codes {
     };
 }
 
+impl ErrorCode {
+    /// A response's error code as a result. A number that Kafka does not define is [`Self::UnknownServerError`].
+    pub fn check(code: i16) -> Result<(), Self> {
+        match Self::from_code(code).unwrap_or(Self::UnknownServerError) {
+            Self::None => Ok(()),
+            error => Err(error),
+        }
+    }
+}
+
 error_codes! {
     UnknownServerError = -1, "UNKNOWN_SERVER_ERROR";
     None = 0, "NONE";

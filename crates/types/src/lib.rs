@@ -10,8 +10,10 @@ pub mod event;
 mod ids;
 pub mod mutation;
 mod numbers;
+mod security_protocol;
 pub mod share;
 mod subject;
+mod timestamp_type;
 mod transactions;
 
 pub use address::{BootstrapError, HostPort};
@@ -23,5 +25,7 @@ pub use numbers::{
     BrokerEpoch, BrokerId, LeaderEpoch, MetadataOffset, Offset, PartitionEpoch, PartitionIndex, ProducerEpoch,
     ProducerId, Sequence, TimestampMs,
 };
+pub use security_protocol::SecurityProtocol;
 pub use subject::topic_of_subject;
+pub use timestamp_type::TimestampType;
 pub use transactions::{EndTxnMarker, ProducerIdAndEpoch};

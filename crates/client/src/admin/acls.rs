@@ -7,7 +7,7 @@ use vltava_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use vltava_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest, StrBytes};
 use vltava_types::ErrorCode;
 
-use super::{Admin, AdminError, ApiError, To};
+use super::{Admin, AdminError, ApiError, To, check_error};
 use crate::ClientError;
 
 const ACLS_VERSION: i16 = 3;
@@ -24,11 +24,7 @@ impl Admin {
             operation: filter.operation_code(),
             permission_type: filter.permission_code(),
         });
-        let response = self
-            .call(To::Any, ACLS_VERSION, &request, |response| {
-                ApiError::check(response.error_code, response.error_message.as_ref())
-            })
-            .await?;
+        let response = self.call(To::Any, ACLS_VERSION, &request, |response| check_error!(response)).await?;
         let mut acls = vec![];
         for resource in &response.resources {
             for acl in &resource.acls {
@@ -58,7 +54,7 @@ impl Admin {
         if results.len() != acls.len() {
             return Err(ClientError::Incomplete.into());
         }
-        Ok(results.iter().map(|result| ApiError::check(result.error_code, result.error_message.as_ref())).collect())
+        Ok(results.iter().map(|result| check_error!(result)).collect())
     }
 
     /// Deletes the ACLs that the filters select. Returns what each filter deleted.
@@ -83,9 +79,9 @@ impl Admin {
             return Err(ClientError::Incomplete.into());
         }
         let deleted = results.iter().map(|result| {
-            ApiError::check(result.error_code, result.error_message.as_ref())?;
+            check_error!(result)?;
             let acls = result.matching_acls.iter().map(|acl| {
-                ApiError::check(acl.error_code, acl.error_message.as_ref())?;
+                check_error!(acl)?;
                 let codes = [acl.resource_type, acl.pattern_type, acl.operation, acl.permission_type];
                 binding(codes, [&acl.resource_name, &acl.principal, &acl.host])
             });

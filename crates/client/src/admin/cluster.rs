@@ -20,7 +20,7 @@ use vltava_protocol::messages::{
     UnregisterControllerRequest,
 };
 
-use super::{Admin, AdminError, ApiError, ByPartition, Partition, To, by_topic};
+use super::{Admin, AdminError, ApiError, ByPartition, Partition, To, by_topic, check_error};
 
 const DESCRIBE_CLUSTER_VERSION: i16 = 2;
 const DESCRIBE_CONFIGS_VERSION: i16 = 4;
@@ -93,11 +93,8 @@ impl Admin {
     }
 
     async fn describe_nodes(&mut self, request: DescribeClusterRequest) -> Result<DescribeClusterResponse, AdminError> {
-        let mut cluster = self
-            .call(To::Any, DESCRIBE_CLUSTER_VERSION, &request, |response| {
-                ApiError::check(response.error_code, response.error_message.as_ref())
-            })
-            .await?;
+        let mut cluster =
+            self.call(To::Any, DESCRIBE_CLUSTER_VERSION, &request, |response| check_error!(response)).await?;
         cluster.brokers.sort_by_key(|broker| broker.broker_id);
         Ok(cluster)
     }
@@ -142,7 +139,7 @@ impl Admin {
         let to = broker.map_or(To::Any, To::Broker);
         self.call(to, INCREMENTAL_ALTER_CONFIGS_VERSION, &request, |response| {
             let mut results = response.responses.iter();
-            results.try_for_each(|result| ApiError::check(result.error_code, result.error_message.as_ref()))
+            results.try_for_each(|result| check_error!(result))
         })
         .await?;
         Ok(())
@@ -183,7 +180,7 @@ impl Admin {
             .await?;
         let results = response.replica_election_results.iter().flat_map(|topic| {
             topic.partition_result.iter().map(|result| {
-                let outcome = ApiError::check(result.error_code, result.error_message.as_ref());
+                let outcome = check_error!(result);
                 ((topic.topic.to_string(), result.partition_id), outcome)
             })
         });
@@ -237,9 +234,9 @@ impl Admin {
     pub async fn describe_quorum(&mut self) -> Result<DescribeQuorumResponse, AdminError> {
         let request = super::quorum::request();
         self.call(To::Any, DESCRIBE_QUORUM_VERSION, &request, |response| {
-            ApiError::check(response.error_code, response.error_message.as_ref())?;
+            check_error!(response)?;
             let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-            partitions.try_for_each(|partition| ApiError::check(partition.error_code, partition.error_message.as_ref()))
+            partitions.try_for_each(|partition| check_error!(partition))
         })
         .await
     }
@@ -259,10 +256,7 @@ impl Admin {
     /// Removes the registration of a permanently stopped broker.
     pub async fn unregister_broker(&mut self, broker_id: i32) -> Result<(), AdminError> {
         let request = make!(UnregisterBrokerRequest { broker_id });
-        self.call(To::Any, UNREGISTER_BROKER_VERSION, &request, |response| {
-            ApiError::check(response.error_code, response.error_message.as_ref())
-        })
-        .await?;
+        self.call(To::Any, UNREGISTER_BROKER_VERSION, &request, |response| check_error!(response)).await?;
         Ok(())
     }
 
@@ -297,13 +291,11 @@ impl Admin {
             topics: topics.collect(),
         });
         let response = self
-            .call(To::Any, ALTER_PARTITION_REASSIGNMENTS_VERSION, &request, |response| {
-                ApiError::check(response.error_code, response.error_message.as_ref())
-            })
+            .call(To::Any, ALTER_PARTITION_REASSIGNMENTS_VERSION, &request, |response| check_error!(response))
             .await?;
         let results = response.responses.iter().flat_map(|topic| {
             topic.partitions.iter().map(|partition| {
-                let outcome = ApiError::check(partition.error_code, partition.error_message.as_ref());
+                let outcome = check_error!(partition);
                 ((topic.name.to_string(), partition.partition_index), outcome)
             })
         });
@@ -317,9 +309,7 @@ impl Admin {
     ) -> Result<Vec<OngoingTopicReassignment>, AdminError> {
         let request = make!(ListPartitionReassignmentsRequest { timeout_ms: self.timeout_ms(), topics });
         let response = self
-            .call(To::Any, LIST_PARTITION_REASSIGNMENTS_VERSION, &request, |response| {
-                ApiError::check(response.error_code, response.error_message.as_ref())
-            })
+            .call(To::Any, LIST_PARTITION_REASSIGNMENTS_VERSION, &request, |response| check_error!(response))
             .await?;
         Ok(response.topics)
     }

@@ -6,7 +6,7 @@ use vltava_protocol::make;
 use vltava_protocol::messages::update_features_request::FeatureUpdateKey;
 use vltava_protocol::messages::{ApiVersionsRequest, UpdateFeaturesRequest};
 
-use super::{Admin, AdminError, ApiError, To};
+use super::{Admin, AdminError, ApiError, To, check_error};
 
 /// The first version that lists features whose range starts at 0.
 const API_VERSIONS_VERSION: i16 = 4;
@@ -71,11 +71,8 @@ impl Admin {
         let timeout_ms = self.timeout_ms();
         let request = make!(UpdateFeaturesRequest { timeout_ms, feature_updates: updates.collect(), validate_only });
         self.call(To::Any, UPDATE_FEATURES_VERSION, &request, |response| {
-            ApiError::check(response.error_code, response.error_message.as_ref())?;
-            response
-                .results
-                .iter()
-                .try_for_each(|result| ApiError::check(result.error_code, result.error_message.as_ref()))
+            check_error!(response)?;
+            response.results.iter().try_for_each(|result| check_error!(result))
         })
         .await?;
         Ok(())

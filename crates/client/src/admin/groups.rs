@@ -15,7 +15,7 @@ use vltava_protocol::messages::{
 };
 use vltava_types::ErrorCode;
 
-use super::{Admin, AdminError, ApiError, Partition, To, by_topic};
+use super::{Admin, AdminError, ApiError, Partition, To, by_topic, check_error};
 use crate::ClientError;
 use crate::network::CoordinatorType;
 
@@ -97,11 +97,7 @@ impl Admin {
 
     async fn find_coordinator(&mut self, key_type: CoordinatorType, key: &str) -> Result<BrokerAddress, AdminError> {
         let request = make!(FindCoordinatorRequest { key_type: key_type as i8, key: key.into() });
-        let found = self
-            .call(To::Any, FIND_COORDINATOR_VERSION, &request, |found| {
-                ApiError::check(found.error_code, found.error_message.as_ref())
-            })
-            .await?;
+        let found = self.call(To::Any, FIND_COORDINATOR_VERSION, &request, |found| check_error!(found)).await?;
         Ok(BrokerAddress { id: found.node_id, host: found.host.to_string(), port: found.port })
     }
 
@@ -110,8 +106,7 @@ impl Admin {
         let request = make!(DescribeGroupsRequest { groups: vec![group.into()] });
         let (coordinator, response) = self
             .call_coordinator(group, DESCRIBE_GROUPS_VERSION, &request, |response| {
-                let mut groups = response.groups.iter();
-                groups.try_for_each(|group| ApiError::check(group.error_code, group.error_message.as_ref()))
+                response.groups.iter().try_for_each(|group| check_error!(group))
             })
             .await?;
         let described = response.groups.into_iter().next().ok_or(ClientError::Incomplete)?;
@@ -126,8 +121,7 @@ impl Admin {
         let request = make!(ConsumerGroupDescribeRequest { group_ids: vec![group.into()] });
         let (coordinator, response) = self
             .call_coordinator(group, CONSUMER_GROUP_DESCRIBE_VERSION, &request, |response| {
-                let mut groups = response.groups.iter();
-                groups.try_for_each(|group| ApiError::check(group.error_code, group.error_message.as_ref()))
+                response.groups.iter().try_for_each(|group| check_error!(group))
             })
             .await?;
         Ok((coordinator, response.groups.into_iter().next().ok_or(ClientError::Incomplete)?))
@@ -141,8 +135,7 @@ impl Admin {
         let request = make!(StreamsGroupDescribeRequest { group_ids: vec![group.into()] });
         let (coordinator, response) = self
             .call_coordinator(group, STREAMS_GROUP_DESCRIBE_VERSION, &request, |response| {
-                let mut groups = response.groups.iter();
-                groups.try_for_each(|group| ApiError::check(group.error_code, group.error_message.as_ref()))
+                response.groups.iter().try_for_each(|group| check_error!(group))
             })
             .await?;
         Ok((coordinator, response.groups.into_iter().next().ok_or(ClientError::Incomplete)?))
@@ -231,7 +224,7 @@ impl Admin {
         let request = make!(DeleteGroupsRequest { groups_names: vec![group.into()] });
         self.call_coordinator(group, DELETE_GROUPS_VERSION, &request, |response| {
             let mut results = response.results.iter();
-            results.try_for_each(|result| ApiError::check(result.error_code, result.error_message.as_ref()))
+            results.try_for_each(|result| check_error!(result))
         })
         .await?;
         Ok(())

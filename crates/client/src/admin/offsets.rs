@@ -9,7 +9,7 @@ use vltava_protocol::messages::describe_producers_response::ProducerState;
 use vltava_protocol::messages::{DeleteRecordsRequest, DescribeProducersRequest};
 use vltava_types::ErrorCode;
 
-use super::{Admin, AdminError, ApiError, Partition, To, by_topic};
+use super::{Admin, AdminError, ApiError, Partition, To, by_topic, check_error};
 use crate::messages::list_offsets_request;
 
 const LIST_OFFSETS_VERSION: i16 = 11;
@@ -99,7 +99,7 @@ impl Admin {
         let found = response.topics.into_iter().flat_map(|topic| {
             let name = topic.name.to_string();
             topic.partitions.into_iter().map(move |partition| {
-                let outcome = ApiError::check(partition.error_code, partition.error_message.as_ref());
+                let outcome = check_error!(partition);
                 ((name.clone(), partition.partition_index), outcome.map(|()| partition.active_producers))
             })
         });

@@ -7,7 +7,7 @@ use vltava_protocol::messages::alter_client_quotas_request::{EntityData, EntryDa
 use vltava_protocol::messages::describe_client_quotas_request::ComponentData;
 use vltava_protocol::messages::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
 
-use super::{Admin, AdminError, ApiError, To};
+use super::{Admin, AdminError, To, check_error};
 use crate::ClientError;
 
 const QUOTAS_VERSION: i16 = 1;
@@ -41,11 +41,7 @@ impl Admin {
             make!(ComponentData { entity_type: (*entity_type).into(), match_type, match_ })
         });
         let request = make!(DescribeClientQuotasRequest { components: components.collect(), strict });
-        let response = self
-            .call(To::Any, QUOTAS_VERSION, &request, |response| {
-                ApiError::check(response.error_code, response.error_message.as_ref())
-            })
-            .await?;
+        let response = self.call(To::Any, QUOTAS_VERSION, &request, |response| check_error!(response)).await?;
         let entries = response.entries.iter().flatten().map(|entry| {
             let parts = entry.entity.iter();
             let entity = parts.map(|part| (part.entity_type.to_string(), part.entity_name.as_deref().map(Into::into)));
@@ -71,6 +67,6 @@ impl Admin {
         let request = make!(AlterClientQuotasRequest { entries, validate_only });
         let response = self.call(To::Any, QUOTAS_VERSION, &request, |_| Ok(())).await?;
         let entry = response.entries.first().ok_or(ClientError::Incomplete)?;
-        Ok(ApiError::check(entry.error_code, entry.error_message.as_ref())?)
+        Ok(check_error!(entry)?)
     }
 }

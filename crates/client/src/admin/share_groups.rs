@@ -17,7 +17,7 @@ use vltava_protocol::messages::{
 };
 use vltava_protocol::share::ShareDetails;
 
-use super::{Admin, AdminError, ApiError, BrokerAddress, ByPartition, Partition, by_topic};
+use super::{Admin, AdminError, ApiError, BrokerAddress, ByPartition, Partition, by_topic, check_error};
 use crate::ClientError;
 
 const DESCRIBE_VERSION: i16 = 1;
@@ -79,10 +79,7 @@ impl Admin {
         let request = make!(ShareGroupDescribeRequest { group_ids: vec![group.into()] });
         let (coordinator, mut response) = self
             .call_coordinator(group, DESCRIBE_VERSION, &request, |response| {
-                response
-                    .groups
-                    .iter()
-                    .try_for_each(|group| ApiError::check(group.error_code, group.error_message.as_ref()))
+                response.groups.iter().try_for_each(|group| check_error!(group))
             })
             .await?;
         Ok((coordinator, response.groups.pop().ok_or(ClientError::Incomplete)?))
@@ -93,10 +90,7 @@ impl Admin {
         let request = ShareOffsets::request(&[group]);
         let (_, response) = self
             .call_coordinator(group, DESCRIBE_OFFSETS_VERSION, &request, |response| {
-                response
-                    .groups
-                    .iter()
-                    .try_for_each(|group| ApiError::check(group.error_code, group.error_message.as_ref()))
+                response.groups.iter().try_for_each(|group| check_error!(group))
             })
             .await?;
         Ok(ShareOffsets::from_response(response.groups.first().ok_or(ClientError::Incomplete)?)?)
@@ -115,14 +109,11 @@ impl Admin {
             make!(AlterShareGroupOffsetsRequestTopic { topic_name: name.into(), partitions: partitions.collect() })
         });
         let request = make!(AlterShareGroupOffsetsRequest { group_id: group.into(), topics: topics.collect() });
-        let (_, response) = self
-            .call_coordinator(group, ALTER_OFFSETS_VERSION, &request, |response| {
-                ApiError::check(response.error_code, response.error_message.as_ref())
-            })
-            .await?;
+        let (_, response) =
+            self.call_coordinator(group, ALTER_OFFSETS_VERSION, &request, |response| check_error!(response)).await?;
         let outcomes = response.responses.iter().flat_map(|topic| {
             topic.partitions.iter().map(|partition| {
-                let outcome = ApiError::check(partition.error_code, partition.error_message.as_ref());
+                let outcome = check_error!(partition);
                 ((topic.topic_name.to_string(), partition.partition_index), outcome)
             })
         });
@@ -138,15 +129,10 @@ impl Admin {
         let topics =
             topics.iter().map(|name| make!(DeleteShareGroupOffsetsRequestTopic { topic_name: name.as_str().into() }));
         let request = make!(DeleteShareGroupOffsetsRequest { group_id: group.into(), topics: topics.collect() });
-        let (_, response) = self
-            .call_coordinator(group, DELETE_OFFSETS_VERSION, &request, |response| {
-                ApiError::check(response.error_code, response.error_message.as_ref())
-            })
-            .await?;
+        let (_, response) =
+            self.call_coordinator(group, DELETE_OFFSETS_VERSION, &request, |response| check_error!(response)).await?;
         let topics = response.responses.iter();
-        Ok(topics
-            .map(|it| (it.topic_name.to_string(), ApiError::check(it.error_code, it.error_message.as_ref())))
-            .collect())
+        Ok(topics.map(|it| (it.topic_name.to_string(), check_error!(it))).collect())
     }
 }
 
@@ -161,11 +147,11 @@ impl ShareOffsets {
 
     /// Reads one group of the response to [`ShareOffsets::request`].
     pub fn from_response(group: &DescribeShareGroupOffsetsResponseGroup) -> Result<Self, ApiError> {
-        ApiError::check(group.error_code, group.error_message.as_ref())?;
+        check_error!(group)?;
         let mut partitions = BTreeMap::new();
         for topic in &group.topics {
             for found in &topic.partitions {
-                let error = ApiError::check(found.error_code, found.error_message.as_ref()).err();
+                let error = check_error!(found).err();
                 let has_started = error.is_none() && found.start_offset >= 0;
                 let partition = SharePartition {
                     start_offset: has_started.then_some(found.start_offset),

@@ -15,7 +15,7 @@ use vltava_protocol::messages::{
     CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, DescribeTopicPartitionsRequest,
 };
 
-use super::{Admin, AdminError, ApiError, To};
+use super::{Admin, AdminError, ApiError, To, check_error};
 use crate::ClientError;
 use crate::messages::{METADATA_VERSION, metadata_request};
 
@@ -121,7 +121,7 @@ impl Admin {
             };
             for topic in response.responses {
                 let name = topic.name.as_ref().map(ToString::to_string).unwrap_or_default();
-                let outcome = ApiError::check(topic.error_code, topic.error_message.as_ref());
+                let outcome = check_error!(topic);
                 if outcome.as_ref().is_err_and(ApiError::is_transient) {
                     left.insert(name.clone());
                 }

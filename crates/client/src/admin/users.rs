@@ -12,7 +12,7 @@ use vltava_protocol::messages::{AlterUserScramCredentialsRequest, DescribeUserSc
 use vltava_security::sasl::{ScramMechanism, scram};
 use vltava_types::ErrorCode;
 
-use super::{Admin, AdminError, ApiError, To};
+use super::{Admin, AdminError, ApiError, To, check_error};
 use crate::ClientError;
 
 const SCRAM_VERSION: i16 = 0;
@@ -40,15 +40,11 @@ impl Admin {
     ) -> Result<BTreeMap<String, Result<ScramIterations, ApiError>>, AdminError> {
         let users = users.iter().map(|user| make!(UserName { name: user.as_str().into() }));
         let request = make!(DescribeUserScramCredentialsRequest { users: Some(users.collect()) });
-        let response = self
-            .call(To::Any, SCRAM_VERSION, &request, |response| {
-                ApiError::check(response.error_code, response.error_message.as_ref())
-            })
-            .await?;
+        let response = self.call(To::Any, SCRAM_VERSION, &request, |response| check_error!(response)).await?;
         let described = response.results.iter().map(|result| {
             let infos = result.credential_infos.iter();
             let known = infos.filter_map(|info| Some((ScramMechanism::from_code(info.mechanism)?, info.iterations)));
-            let outcome = ApiError::check(result.error_code, result.error_message.as_ref());
+            let outcome = check_error!(result);
             (result.user.to_string(), outcome.map(|()| known.collect()))
         });
         Ok(described.collect())
@@ -71,7 +67,7 @@ impl Admin {
         }
         let response = self.call(To::Any, SCRAM_VERSION, &request, |_| Ok(())).await?;
         match response.results.first() {
-            Some(result) => Ok(ApiError::check(result.error_code, result.error_message.as_ref())?),
+            Some(result) => Ok(check_error!(result)?),
             None if changes.is_empty() => Ok(()),
             None => Err(ClientError::Incomplete.into()),
         }

@@ -5,7 +5,7 @@ use vltava_protocol::messages::add_raft_voter_request::Listener;
 use vltava_protocol::messages::{AddRaftVoterRequest, RemoveRaftVoterRequest, WireId as _};
 use vltava_types::DirectoryId;
 
-use super::{Admin, AdminError, ApiError, To};
+use super::{Admin, AdminError, To, check_error};
 
 const ADD_RAFT_VOTER_VERSION: i16 = 0;
 const REMOVE_RAFT_VOTER_VERSION: i16 = 0;
@@ -25,10 +25,7 @@ impl Admin {
             voter_directory_id: directory_id.to_wire(),
             listeners,
         });
-        self.call(To::Any, ADD_RAFT_VOTER_VERSION, &request, |response| {
-            ApiError::check(response.error_code, response.error_message.as_ref())
-        })
-        .await?;
+        self.call(To::Any, ADD_RAFT_VOTER_VERSION, &request, |response| check_error!(response)).await?;
         Ok(())
     }
 
@@ -36,10 +33,7 @@ impl Admin {
     pub async fn remove_raft_voter(&mut self, voter_id: i32, directory_id: DirectoryId) -> Result<(), AdminError> {
         let request =
             make!(RemoveRaftVoterRequest { cluster_id: None, voter_id, voter_directory_id: directory_id.to_wire() });
-        self.call(To::Any, REMOVE_RAFT_VOTER_VERSION, &request, |response| {
-            ApiError::check(response.error_code, response.error_message.as_ref())
-        })
-        .await?;
+        self.call(To::Any, REMOVE_RAFT_VOTER_VERSION, &request, |response| check_error!(response)).await?;
         Ok(())
     }
 }

@@ -7,9 +7,10 @@ use crate::Options;
 use crate::settings::{SettingError, Settings};
 
 /// Where to start if a partition has no valid position: `auto.offset.reset`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OffsetReset {
     Earliest,
+    #[default]
     Latest,
     /// Report an error instead.
     None,

@@ -91,7 +91,7 @@ enum State {
     Buffered,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Positions {
     partitions: BTreeMap<TopicPartition, Position>,
     reset: OffsetReset,
@@ -106,15 +106,7 @@ pub struct Positions {
 
 impl Positions {
     pub fn new(reset: OffsetReset) -> Self {
-        Self {
-            partitions: BTreeMap::new(),
-            reset,
-            resets_to_earliest: BTreeSet::new(),
-            next_serial: 0,
-            results: 0,
-            resets: BTreeMap::new(),
-            unlogged_resets: Vec::new(),
-        }
+        Self { reset, ..Self::default() }
     }
 
     /// Replaces all partitions.

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::queue::{Attempt, Completed, Millis, PartitionQueue, ProducerIdAndEpoch, RecordFields, ToSend};
+use vltava_types::ProducerIdAndEpoch;
+
+use super::queue::{Attempt, Completed, Millis, PartitionQueue, RecordFields, ToSend};
 use super::step::Outcome;
 use super::{ProduceError, Rules};
 use crate::ClusterView;

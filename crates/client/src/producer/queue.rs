@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use vltava_protocol::batch::{self, BatchBuilder, stamp};
-use vltava_types::{Backoff, ErrorCode, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use vltava_types::{Backoff, ErrorCode, ProducerEpoch, ProducerIdAndEpoch, Sequence, TimestampMs};
 
 use super::step::{BatchFacts, Outcome, Step, Written, next_step};
 use super::{ProduceError, Rules};
@@ -23,13 +23,6 @@ use crate::MAX_UNCOMPRESSED_BYTES;
 
 /// Milliseconds on the producer's monotonic clock.
 pub type Millis = u64;
-
-/// The producer id and epoch of a partition's batches. Each partition has its own epoch, as on the brokers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ProducerIdAndEpoch {
-    pub id: ProducerId,
-    pub epoch: ProducerEpoch,
-}
 
 /// Identifies one attempt to send a batch, so that a late response is not mistaken for that of another attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,6 +63,7 @@ impl RecordFields<'_> {
 
 #[derive(Debug)]
 pub struct PartitionQueue<T> {
+    /// Each partition has its own epoch, as on the brokers.
     identity: Option<ProducerIdAndEpoch>,
     is_transactional: bool,
     /// The next epoch may belong to another producer, so the queue must not take it.

@@ -16,10 +16,10 @@ use vltava_protocol::messages::produce_response::PartitionProduceResponse;
 use vltava_protocol::messages::{
     InitProducerIdRequest, InitProducerIdResponse, MetadataResponse, ProduceRequest, ProduceResponse,
 };
-use vltava_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, TimestampMs};
+use vltava_types::{ErrorCode, Offset, ProducerIdAndEpoch, TimestampMs};
 
 use super::accumulator::{Request, TopicPartition, Work};
-use super::queue::{Attempt, ProducerIdAndEpoch};
+use super::queue::Attempt;
 use super::step::{Outcome, Written};
 use super::{ProduceError, Shared, TransactionVersion};
 use crate::error::check;
@@ -245,9 +245,8 @@ impl Sender {
                 let response = response.and_then(|response| check(response.error_code).map(|()| response));
                 match response {
                     Ok(response) => {
-                        let id = ProducerId(response.producer_id);
-                        let epoch = ProducerEpoch(response.producer_epoch);
-                        self.shared.pending.lock().accumulator.set_identity(ProducerIdAndEpoch { id, epoch });
+                        let identity = ProducerIdAndEpoch::new(response.producer_id, response.producer_epoch);
+                        self.shared.pending.lock().accumulator.set_identity(identity);
                     }
                     Err(ClientError::Authentication(cause)) => self.fail_records(cause),
                     Err(error) => {

@@ -18,9 +18,10 @@ use crate::records::{GroupMetadataValue, GroupRecord, MemberMetadata, subscribed
 pub(super) const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
 
 /// The state of a classic group. Kafka's fifth state, Dead, is represented by the group's absence.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum GroupState {
     /// No members; offsets may remain.
+    #[default]
     Empty,
     /// Members must rejoin. Those that have rejoined wait for the others.
     PreparingRebalance,
@@ -64,7 +65,7 @@ pub(super) struct Member {
 
 /// Invariants: every static member is a member; `leader` is a member unless there are none; a member waits for at most
 /// one of join and sync.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct ClassicGroup {
     pub group_id: String,
     pub state: GroupState,
@@ -101,28 +102,7 @@ pub(super) struct ClassicGroup {
 
 impl ClassicGroup {
     pub fn new(group_id: &str, now: TimestampMs) -> Self {
-        Self {
-            group_id: group_id.to_owned(),
-            state: GroupState::Empty,
-            is_initial_rebalance: false,
-            current_state_timestamp: Some(now),
-            protocol_type: None,
-            protocol_name: None,
-            generation: 0,
-            leader: None,
-            members: BTreeMap::new(),
-            static_members: BTreeMap::new(),
-            pending_join: BTreeSet::new(),
-            pending_sync: BTreeSet::new(),
-            subscribed_topics: None,
-            new_member_added: false,
-            initial_delay_ms: 0,
-            initial_remaining_ms: 0,
-            is_storing_assignment: false,
-            is_restored: false,
-            protocols: Counts::default(),
-            last_absent: String::new(),
-        }
+        Self { group_id: group_id.to_owned(), current_state_timestamp: Some(now), ..Self::default() }
     }
 
     /// Restores a group from its last stored generation.

@@ -126,11 +126,14 @@ impl GroupCoordinator {
         self.consumers.stored.get(group_id).filter(|_| !self.live.contains_key(group_id))
     }
 
+    /// The error for an id that no group of this type has.
+    pub(super) fn group_not_found(&self, group_id: &str, group_type: &str) -> GroupError {
+        let reason = if self.exists(group_id) { &format!("is not a {group_type} group") } else { "not found" };
+        GroupError::new(ErrorCode::GroupIdNotFound, format!("Group {group_id} {reason}."))
+    }
+
     fn require_consumer_group(&self, group_id: &str) -> Result<&ConsumerGroup, GroupError> {
-        self.consumer_group(group_id).ok_or_else(|| {
-            let reason = if self.exists(group_id) { "is not a consumer group" } else { "not found" };
-            GroupError::new(ErrorCode::GroupIdNotFound, format!("Group {group_id} {reason}."))
-        })
+        self.consumer_group(group_id).ok_or_else(|| self.group_not_found(group_id, "consumer"))
     }
 
     /// Runs `edit` on a draft of `new_group`, or else of the stored group, and returns the records of its changes.

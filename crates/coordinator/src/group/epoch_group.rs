@@ -1,5 +1,7 @@
 //! What consumer groups and streams groups have in common: member epochs decide who may commit and fetch offsets.
 
+use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
 use vltava_protocol::messages::OffsetCommitRequest;
 use vltava_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
 use vltava_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
@@ -7,6 +9,18 @@ use vltava_types::{ErrorCode, TimestampMs};
 
 use super::GroupCoordinator;
 use super::offsets::CommitKind;
+
+/// The members that differ, ordered by id, each as it is in `before` and in `after`.
+pub(super) fn member_changes<'a, M: PartialEq>(
+    after: &'a OrdMap<String, M>,
+    before: &'a OrdMap<String, M>,
+) -> impl Iterator<Item = (&'a String, Option<&'a M>, Option<&'a M>)> {
+    before.diff(after).map(|change| match change {
+        DiffItem::Add(member_id, new) => (member_id, None, Some(new)),
+        DiffItem::Update { old, new } => (new.0, Some(old.1), Some(new.1)),
+        DiffItem::Remove(member_id, old) => (member_id, Some(old), None),
+    })
+}
 
 /// A member as the offset APIs see it.
 pub(super) struct Committer {

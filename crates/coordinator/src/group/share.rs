@@ -172,10 +172,7 @@ impl GroupCoordinator {
     }
 
     fn share_group(&self, group_id: &str) -> Result<&ShareGroup, GroupError> {
-        self.shares.groups.get(group_id).ok_or_else(|| {
-            let reason = if self.exists(group_id) { "is not a share group" } else { "not found" };
-            GroupError::new(ErrorCode::GroupIdNotFound, format!("Group {group_id} {reason}."))
-        })
+        self.shares.groups.get(group_id).ok_or_else(|| self.group_not_found(group_id, "share"))
     }
 
     /// `None` if a share group of this id may be created.

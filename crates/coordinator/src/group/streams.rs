@@ -26,7 +26,6 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use vltava_protocol::messages::StreamsGroupHeartbeatResponse;
-use vltava_types::ErrorCode;
 
 use super::consumer::{EXPIRY_RETRY_MS, GroupError};
 use super::epoch_group::EpochGroup as _;
@@ -152,10 +151,7 @@ impl GroupCoordinator {
     }
 
     fn require_streams_group(&self, group_id: &str) -> Result<&StreamsGroup, GroupError> {
-        self.streams_group(group_id).ok_or_else(|| {
-            let reason = if self.exists(group_id) { "is not a streams group" } else { "not found" };
-            GroupError::new(ErrorCode::GroupIdNotFound, format!("Group {group_id} {reason}."))
-        })
+        self.streams_group(group_id).ok_or_else(|| self.group_not_found(group_id, "streams"))
     }
 
     /// The number of groups in each state.

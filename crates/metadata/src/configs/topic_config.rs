@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+pub use vltava_types::TimestampType;
 use vltava_types::{BrokerId, PartitionIndex};
 
 use super::define::ConfigDef;
@@ -95,13 +96,6 @@ pub enum CompressionType {
     Snappy,
     Lz4,
     Zstd,
-}
-
-/// `message.timestamp.type`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TimestampType {
-    CreateTime,
-    LogAppendTime,
 }
 
 impl Default for TopicConfig {

@@ -33,7 +33,7 @@ const FULL_REPORT_EXPIRY_MS: i64 = 10_000;
 const LOAD_REPORT_EXPIRY_MS: i64 = 30_000;
 
 /// What this controller has learned about one broker registration. Times are monotonic milliseconds.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Session {
     pub(super) broker_epoch: BrokerEpoch,
     pub(super) last_heartbeat_ms: i64,
@@ -112,19 +112,9 @@ impl Sessions {
         let session = Session {
             broker_epoch,
             last_heartbeat_ms: now_ms,
-            delays: DelayEstimator::default(),
-            applied: MetadataOffset::default(),
             registered_at,
-            fenced_at: None,
-            shutdown_at: None,
-            offline: None,
-            log_ends: BTreeMap::new(),
-            has_later_epochs: false,
-            lost: BTreeSet::new(),
-            full: BTreeSet::new(),
             full_reported_ms: now_ms,
-            load: None,
-            sequence: 0,
+            ..Session::default()
         };
         self.sessions.entry(broker_id).insert_entry(session).into_mut()
     }

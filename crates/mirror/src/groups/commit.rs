@@ -46,7 +46,7 @@ pub async fn commit(
     renews: bool,
 ) -> Result<Outcome, Failure> {
     let stored = node.groups.fetch(group.clone()).await.map_err(failure)?;
-    check(stored.error_code).map_err(failure)?;
+    ErrorCode::check(stored.error_code).map_err(failure)?;
     let mut current = BTreeMap::new();
     for topic in &stored.topics {
         current.extend(topic.partitions.iter().map(|it| ((topic.name.clone(), it.partition_index), it)));
@@ -83,7 +83,11 @@ pub async fn commit(
     // The coordinator accepts a commit without a generation only while the group has no members.
     let request = make!(OffsetCommitRequest { group_id: group.clone(), generation_id_or_member_epoch: -1, topics });
     let committed = node.groups.commit(request).await.and_then(|response| {
-        response.topics.iter().flat_map(|topic| &topic.partitions).try_for_each(|partition| check(partition.error_code))
+        response
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .try_for_each(|partition| ErrorCode::check(partition.error_code))
     });
     match committed {
         Ok(()) => Ok(outcome),
@@ -103,7 +107,7 @@ pub async fn delete(
     is_gone: impl Fn(&str, i32) -> bool,
 ) -> Result<Option<String>, Failure> {
     let stored = node.groups.fetch(group.clone()).await.map_err(failure)?;
-    check(stored.error_code).map_err(failure)?;
+    ErrorCode::check(stored.error_code).map_err(failure)?;
     let (mut topics, mut names) = (vec![], vec![]);
     for topic in stored.topics {
         for Current { partition_index, committed_offset, committed_leader_epoch, .. } in topic.partitions {
@@ -139,13 +143,6 @@ fn decide(source: &Committed, current: Option<&Current>) -> Verdict {
         Some(current) if current.committed_offset == source.offset => Verdict::Reached,
         Some(current) if current.committed_offset > source.offset => Verdict::Passed,
         _ => Verdict::Write,
-    }
-}
-
-fn check(error_code: i16) -> Result<(), ErrorCode> {
-    match ErrorCode::from_code(error_code).unwrap_or(ErrorCode::UnknownServerError) {
-        ErrorCode::None => Ok(()),
-        code => Err(code),
     }
 }
 

@@ -1,6 +1,7 @@
 //! The header of a batch, and walking a run of batches by their headers.
 
 use bytes::Buf;
+pub use vltava_types::TimestampType;
 use vltava_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
 use crate::compression::Compression;
@@ -49,14 +50,6 @@ pub struct BatchHeader {
 /// The attribute bits of a batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Attributes(pub i16);
-
-/// Whether the producer or the broker set a batch's timestamps.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum TimestampType {
-    #[default]
-    CreateTime,
-    LogAppendTime,
-}
 
 /// Bytes that are not a batch of format 2.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -2,6 +2,7 @@
 
 use openraft::{Instant as _, ServerState};
 use vltava_host::clock;
+use vltava_metadata::quorum::{QuorumStatus, ReplicaStatus};
 use vltava_peer::CallError;
 use vltava_peer::raft::{MemberStatus, StatusResponse};
 use vltava_types::{BrokerId, DirectoryId, MetadataOffset, TimestampMs};
@@ -9,27 +10,6 @@ use vltava_types::{BrokerId, DirectoryId, MetadataOffset, TimestampMs};
 use super::identity::{directory_from_wire, directory_to_wire};
 use crate::raft::types::{Member, RaftMetrics, broker_id};
 use crate::raft::wire;
-
-/// The quorum's leader and each member's progress.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct QuorumStatus {
-    pub leader: Option<BrokerId>,
-    pub term: i64,
-    /// The committed metadata offset.
-    pub high_watermark: MetadataOffset,
-    pub voters: Vec<ReplicaStatus>,
-    pub observers: Vec<ReplicaStatus>,
-}
-
-/// A member of the quorum. Offsets and times are known on the leader only, and `None` elsewhere.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReplicaStatus {
-    pub node_id: BrokerId,
-    pub directory_id: DirectoryId,
-    pub log_end_offset: Option<MetadataOffset>,
-    pub last_fetch: Option<TimestampMs>,
-    pub last_caught_up: Option<TimestampMs>,
-}
 
 /// This node's local view. Times are from its own clock.
 pub(crate) fn current(own_id: u64, metrics: &RaftMetrics) -> QuorumStatus {

@@ -1,21 +1,11 @@
 //! The quorum's voters, as far as this node knows.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use vltava_metadata::Endpoint;
-use vltava_types::BrokerId;
+use vltava_metadata::quorum::Voters;
 
 use super::identity::Identity;
 use crate::raft::types::{RaftMetrics, broker_id};
-
-/// The voters and their endpoints.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Voters {
-    /// Every voter set whose majority may currently be a quorum: the intended voters, the latest membership in this
-    /// node's log, and the committed membership. A joint membership contributes two sets.
-    pub sets: Vec<BTreeSet<BrokerId>>,
-    pub endpoints: BTreeMap<BrokerId, Endpoint>,
-}
 
 pub(crate) fn current(identity: &Identity, metrics: &RaftMetrics) -> Voters {
     let mut sets = vec![identity.intended_voters()];

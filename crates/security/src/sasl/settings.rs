@@ -150,6 +150,6 @@ impl<'a> Settings<'a> {
 pub(super) const SECURITY_PACKAGE: &str = "org.apache.kafka.common.security.";
 
 /// The items of a list setting.
-pub(super) fn items(list: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn items(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim).filter(|item| !item.is_empty())
 }

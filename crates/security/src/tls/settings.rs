@@ -8,6 +8,7 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 
 use super::{ConfigError, Lookup, provided};
+use crate::sasl::items;
 
 /// The `ssl.*` settings of a Kafka client. The store types are unused because the content decides the format, and the
 /// algorithms because they name parts of the JVM.
@@ -132,10 +133,6 @@ pub(super) fn value(lookup: Lookup<'_>, name: &str) -> Option<String> {
     lookup(name).map(|value| value.trim().to_owned()).filter(|value| !value.is_empty())
 }
 
-fn list(text: &str) -> impl Iterator<Item = &str> {
-    text.split(',').map(str::trim).filter(|item| !item.is_empty())
-}
-
 /// Rejects settings that request protection which Vltava lacks: custom checks, certified cryptography or a hardware
 /// key.
 fn refuse_java_extensions(lookup: Lookup<'_>) -> Result<(), ConfigError> {
@@ -168,7 +165,7 @@ fn versions(lookup: Lookup<'_>) -> Result<Vec<&'static SupportedProtocolVersion>
         return Ok(vec![&TLS13, &TLS12]);
     };
     let mut versions = Vec::new();
-    for name in list(&names) {
+    for name in items(&names) {
         match name {
             "TLSv1.3" => versions.push(&TLS13),
             "TLSv1.2" => versions.push(&TLS12),
@@ -194,13 +191,13 @@ fn cipher_suites(lookup: Lookup<'_>) -> Result<Vec<SupportedCipherSuite>, Config
         return Ok(supported);
     };
     let mut chosen = Vec::new();
-    for name in list(&names) {
+    for name in items(&names) {
         match supported.iter().find(|suite| standard_name(suite) == name) {
             Some(suite) => chosen.push(*suite),
             None => tracing::warn!("ssl.cipher.suites lists {name:?}, which is not supported and stays disabled"),
         }
     }
-    if chosen.is_empty() && list(&names).all(|name| name.starts_with("TLS_") || name.starts_with("SSL_")) {
+    if chosen.is_empty() && items(&names).all(|name| name.starts_with("TLS_") || name.starts_with("SSL_")) {
         // No suite that Java has and rustls lacks is stronger than these.
         tracing::warn!("ssl.cipher.suites lists no supported suite; the suites with AES-256-GCM are used instead");
         chosen.extend(supported.iter().filter(|suite| standard_name(suite).contains("AES_256")));

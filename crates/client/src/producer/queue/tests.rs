@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use vltava_protocol::batch::{BatchHeader, records};
 use vltava_protocol::compression::Compression;
-use vltava_types::Offset;
+use vltava_types::{Offset, ProducerId};
 
 use super::*;
 

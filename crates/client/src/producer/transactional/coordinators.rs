@@ -13,13 +13,12 @@ use vltava_protocol::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, ApiVersionsRequest, EndTxnRequest, InitProducerIdRequest,
     StrBytes, TxnOffsetCommitRequest,
 };
-use vltava_types::{Backoff, ErrorCode, ProducerEpoch, ProducerId};
+use vltava_types::{Backoff, ErrorCode, ProducerIdAndEpoch};
 
 use super::{TransactionConfig, TransactionVersion};
 use crate::error::check;
 use crate::link::Queued;
 use crate::network::{CoordinatorType, Network, Purpose};
-use crate::producer::queue::ProducerIdAndEpoch;
 use crate::{ClientError, GroupMetadata, OffsetAndMetadata, ProducerConfig, TopicPartition, wire_millis};
 
 const API_VERSIONS_VERSION: i16 = 3;
@@ -50,7 +49,7 @@ impl Coordinators {
     ) -> Result<Self, ClientError> {
         let mut coordinators = Self {
             version: transaction.max_version,
-            identity: identity(-1, -1),
+            identity: ProducerIdAndEpoch::NONE,
             transactional_id: transaction.transactional_id.as_str().into(),
             transaction_timeout: transaction.timeout,
             max_block: producer.max_block,
@@ -84,7 +83,7 @@ impl Coordinators {
             producer_epoch: self.identity.epoch.0,
         });
         let response = self.call(INIT_PRODUCER_ID_VERSION, &request, |response| check(response.error_code)).await?;
-        self.identity = identity(response.producer_id, response.producer_epoch);
+        self.identity = ProducerIdAndEpoch::new(response.producer_id, response.producer_epoch);
         Ok(())
     }
 
@@ -158,7 +157,7 @@ impl Coordinators {
         });
         let response = self.call(self.request_version(), &request, |response| check(response.error_code)).await?;
         if self.version == TransactionVersion::V2 {
-            self.identity = identity(response.producer_id, response.producer_epoch);
+            self.identity = ProducerIdAndEpoch::new(response.producer_id, response.producer_epoch);
         }
         Ok(())
     }
@@ -215,8 +214,4 @@ impl Coordinators {
             sleep(backoff.pause()).await;
         }
     }
-}
-
-const fn identity(id: i64, epoch: i16) -> ProducerIdAndEpoch {
-    ProducerIdAndEpoch { id: ProducerId(id), epoch: ProducerEpoch(epoch) }
 }

@@ -5,7 +5,6 @@ use std::ops::Deref;
 use std::sync::{Arc, LazyLock};
 
 use imbl::OrdMap;
-use imbl::ordmap::DiffItem;
 use vltava_types::TopicPartition;
 
 use super::member::Member;
@@ -69,18 +68,6 @@ impl Members {
     /// Whether every classic member supports this client-side assignor.
     pub fn support_classic_protocol(&self, name: &str) -> bool {
         self.classic_protocols.count(name) == self.classic_count
-    }
-
-    /// The members that differ, ordered by id, each as it is in `before` and here.
-    pub fn changes_since<'a>(
-        &'a self,
-        before: &'a Self,
-    ) -> impl Iterator<Item = (&'a String, Option<&'a Arc<Member>>, Option<&'a Arc<Member>>)> {
-        before.by_id.diff(&self.by_id).map(|change| match change {
-            DiffItem::Add(member_id, new) => (member_id, None, Some(new)),
-            DiffItem::Update { old, new } => (new.0, Some(old.1), Some(new.1)),
-            DiffItem::Remove(member_id, old) => (member_id, Some(old), None),
-        })
     }
 
     pub fn insert(&mut self, member_id: &str, member: Member) {

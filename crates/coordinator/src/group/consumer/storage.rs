@@ -6,6 +6,7 @@ use super::ConsumerGroups;
 use super::members::Members;
 use super::state::ConsumerGroup;
 use crate::core::LogRecord;
+use crate::group::epoch_group::member_changes;
 use crate::group::reconcile::INITIAL_EPOCH;
 use crate::records::consumer_group::ConsumerGroupRecord as Record;
 
@@ -66,7 +67,7 @@ impl ConsumerGroups {
         }
         let mut assignments = Vec::new();
         let no_members = Members::default();
-        for (member_id, old, member) in new.members.changes_since(old.map_or(&no_members, |old| &old.members)) {
+        for (member_id, old, member) in member_changes(&new.members, old.map_or(&no_members, |old| &old.members)) {
             let Some(member) = member else { continue };
             if old.is_none_or(|old| old.metadata != member.metadata) {
                 records.push(Record::MemberMetadata(member_id.clone(), Some(member.metadata.clone())));
@@ -95,7 +96,7 @@ impl ConsumerGroups {
 
 /// Tombstones for the members and patterns that `new` lacks.
 fn removals(old: &ConsumerGroup, new: &ConsumerGroup) -> Vec<Record> {
-    let removed = new.members.changes_since(&old.members).filter(|(.., member)| member.is_none());
+    let removed = member_changes(&new.members, &old.members).filter(|(.., member)| member.is_none());
     let members = removed.flat_map(|(id, ..)| {
         [
             Record::CurrentAssignment(id.clone(), None),

@@ -15,15 +15,13 @@ use super::{Member, Records, ShareGroup, ShareGroups, decide};
 use crate::core::Now;
 use crate::group::consumer::assignors::{Subscriber, hash_of};
 use crate::group::consumer::{EXPIRY_RETRY_MS, GroupError, MAX_RECORD_BYTES};
+use crate::group::reconcile::{JOIN_EPOCH, LEAVE_EPOCH};
 use crate::group::timers::Timer;
 use crate::group::{Caller, ClusterSnapshot, Decision, GroupCoordinator};
 use crate::records::MAX_STRING_LENGTH;
 use crate::records::consumer_group::{Partitions, by_topic, of_topic};
 use crate::records::share_group::{Assignment, GroupMetadata, MemberMetadata, ShareGroupRecord, StoredPartition};
 use crate::share::{ShareConfig, Snapshot};
-
-const JOIN_EPOCH: i32 = 0;
-const LEAVE_EPOCH: i32 = -1;
 
 impl GroupCoordinator {
     /// Adds no record if it fails.

@@ -4,7 +4,6 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use imbl::ordmap::DiffItem;
 
 use super::endpoints;
 use crate::counts::Counts;
@@ -51,18 +50,6 @@ impl Members {
             |task: Task| own(&task) < self.on_processes.count(&(Arc::clone(&member.metadata.process_id), task));
         (task.role == Role::Active && self.active.count(task) > own(task))
             || Role::ALL.into_iter().any(|role| is_on_process(task.with_role(role)))
-    }
-
-    /// The members that differ, ordered by id, each as it is in `before` and here.
-    pub fn changes_since<'a>(
-        &'a self,
-        before: &'a Self,
-    ) -> impl Iterator<Item = (&'a String, Option<&'a Arc<Member>>, Option<&'a Arc<Member>>)> {
-        before.by_id.diff(&self.by_id).map(|change| match change {
-            DiffItem::Add(member_id, new) => (member_id, None, Some(new)),
-            DiffItem::Update { old, new } => (new.0, Some(old.1), Some(new.1)),
-            DiffItem::Remove(member_id, old) => (member_id, Some(old), None),
-        })
     }
 
     /// Edits a member, which is added unless it exists.

@@ -4,6 +4,7 @@ use super::StreamsGroups;
 use super::members::Members;
 use super::state::StreamsGroup;
 use crate::core::LogRecord;
+use crate::group::epoch_group::member_changes;
 use crate::records::streams_group::StreamsGroupRecord as Record;
 
 impl StreamsGroups {
@@ -58,7 +59,7 @@ impl StreamsGroups {
             records.push(Record::Topology(new.topology.clone()));
         }
         let mut assignments = Vec::new();
-        for (member_id, old, member) in new.members.changes_since(old_members) {
+        for (member_id, old, member) in member_changes(&new.members, old_members) {
             let Some(member) = member else { continue };
             if old.is_none_or(|old| old.metadata != member.metadata) {
                 records.push(Record::MemberMetadata(member_id.clone(), Some(member.metadata.clone())));
@@ -87,7 +88,7 @@ impl StreamsGroups {
 
 /// Tombstones for the members that `new` lacks.
 fn removals(old: &Members, new: &Members) -> Vec<Record> {
-    let removed = new.changes_since(old).filter(|(.., member)| member.is_none());
+    let removed = member_changes(new, old).filter(|(.., member)| member.is_none());
     let tombstones = removed.flat_map(|(id, ..)| {
         [
             Record::CurrentAssignment(id.clone(), None),

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, ensure};
-use vltava_broker::config::{BrokerConfig, SecurityProtocol};
+use vltava_broker::config::BrokerConfig;
 use vltava_security::sasl::JaasFile;
 use vltava_security::sasl::scram::{INITIAL_USERS, InitialUser};
 
 use super::{Variables, set_default};
+use crate::settings::setting;
 
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const DEFAULT_MECHANISMS: &str = "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512";
@@ -146,7 +147,7 @@ fn sasl_listeners(config: &BrokerConfig) -> Vec<(String, Role)> {
     let of_controllers = config.node_listeners().into_iter().filter(|listener| listener.is_controller_listener);
     of_clients
         .chain(of_controllers.map(|listener| (listener.name, listener.security_protocol, Role::Controller)))
-        .filter(|(_, protocol, _)| matches!(protocol, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl))
+        .filter(|(_, protocol, _)| protocol.uses_sasl())
         .map(|(name, _, role)| (name, role))
         .collect()
 }
@@ -155,10 +156,6 @@ fn mechanisms<'a>(config: &'a BrokerConfig, listener: &str, role: Role) -> &'a s
     let of_controllers = setting(config, "sasl.mechanism.controller.protocol").filter(|_| role == Role::Controller);
     let given = config.prefixed_setting(listener, MECHANISMS).or(of_controllers).or(setting(config, MECHANISMS));
     given.unwrap_or(DEFAULT_MECHANISMS)
-}
-
-fn setting<'a>(config: &'a BrokerConfig, name: &str) -> Option<&'a str> {
-    config.properties.get(name).map(|value| value.trim()).filter(|value| !value.is_empty())
 }
 
 fn jaas_entry(is_scram: bool, login: Option<(&String, &String)>, accepted: &Passwords) -> String {
