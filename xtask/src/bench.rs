@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 
 use crate::cluster::build_release;
 use crate::{cargo, install, python_module, root, run, target};
@@ -21,9 +21,9 @@ const fn benchmark(name: &'static str, measures: &'static str, prepare: fn() -> 
 
 const BENCHMARKS: &[Benchmark] = &[
     benchmark("accounting", "The CPU time that the accounting of clients and events takes", || {
-        script(install::confluent()?, "accounting_cost.py")
+        module(install::confluent()?, "accounting_cost")
     }),
-    benchmark("acls", "What 10,000 ACLs cost a broker", || script("python3".into(), "acl_cost.py")),
+    benchmark("acls", "What 10,000 ACLs cost a broker", || module("python3".into(), "acl_cost")),
     benchmark("balancer", "How twelve brokers even out skewed partitions under load", || with_tools("balancer")),
     benchmark("beside-kafka", "Start, memory and size beside Apache Kafka's", beside_kafka),
     benchmark("change-capture", "Change capture beside Debezium's", || {
@@ -92,14 +92,6 @@ pub fn run_named(arguments: &[String]) -> anyhow::Result<()> {
     run(storage().args(arguments))
 }
 
-/// Runs a benchmark under its former name: `bench-NAME`, `beside-kafka` or `soak`.
-pub fn run_alias(arguments: &[String]) -> anyhow::Result<()> {
-    let task = arguments[0].as_str();
-    let name = task.strip_prefix("bench-").or_else(|| ["beside-kafka", "soak"].contains(&task).then_some(task));
-    let benchmark = name.and_then(find).with_context(|| format!("no task is named {task}; `--help` lists them"))?;
-    benchmark.run(&arguments[1..])
-}
-
 fn find(name: &str) -> Option<&'static Benchmark> {
     BENCHMARKS.iter().find(|benchmark| benchmark.name == name)
 }
@@ -162,19 +154,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_alias_in_the_justfile_names_a_benchmark() {
-        let justfile = std::fs::read_to_string(root().join("justfile")).unwrap();
-        let names: Vec<_> = justfile.split("(bench \"").skip(1).map(|rest| rest.split('"').next().unwrap()).collect();
-        assert_eq!(names.len(), 19);
-        for name in names {
-            assert!(find(name).is_some(), "{name}");
-        }
-    }
-
-    #[test]
     fn a_mistyped_name_is_an_error() {
         let error = run_named(&["clustr".to_owned()]).unwrap_err().to_string();
         assert!(error.starts_with("no benchmark is named clustr\nBenchmarks:\n  accounting"), "{error}");
-        assert!(run_alias(&["storage".to_owned()]).is_err());
     }
 }
