@@ -124,7 +124,7 @@ pub async fn delete(
     let response =
         node.groups.delete(make!(OffsetDeleteRequest { group_id: group.clone(), topics })).await.map_err(failure)?;
     let codes = response.topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.error_code);
-    let fate = match codes.chain([response.error_code]).try_for_each(check) {
+    let fate = match codes.chain([response.error_code]).try_for_each(ErrorCode::check) {
         Ok(()) => "loses",
         Err(ErrorCode::GroupSubscribedToTopic | ErrorCode::NonEmptyGroup) => "has members here, and keeps",
         Err(code) => return Err(failure(code)),

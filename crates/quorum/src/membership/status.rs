@@ -5,7 +5,7 @@ use vltava_host::clock;
 use vltava_metadata::quorum::{QuorumStatus, ReplicaStatus};
 use vltava_peer::CallError;
 use vltava_peer::raft::{MemberStatus, StatusResponse};
-use vltava_types::{BrokerId, DirectoryId, MetadataOffset, TimestampMs};
+use vltava_types::{BrokerId, MetadataOffset, TimestampMs};
 
 use super::identity::{directory_from_wire, directory_to_wire};
 use crate::raft::types::{Member, RaftMetrics, broker_id};
@@ -105,7 +105,7 @@ pub(crate) fn from_wire(status: StatusResponse) -> Result<QuorumStatus, CallErro
 
 #[cfg(test)]
 mod tests {
-    use vltava_types::Uuid;
+    use vltava_types::{DirectoryId, Uuid};
 
     use super::*;
 
