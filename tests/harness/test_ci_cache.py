@@ -1,4 +1,4 @@
-"""`.ci/in-cache` with the real Git and Cargo, on a workspace of three crates: `top` uses `base`, and `other` neither."""
+"""`.ci/in-cache` with the real Git and Cargo. Of its three crates, `top` uses `base`, and `other` stands alone."""
 
 import os
 import re
