@@ -1,5 +1,5 @@
 name: Prepare for .ci/run
-description: Installs the tools that Debian 12 lacks, and restores the compiled dependencies.
+description: Installs the tools that Debian 12 lacks, and restores the last build.
 runs:
   using: composite
   steps:
@@ -20,5 +20,5 @@ runs:
     - uses: actions/cache@v4
       with:
         path: ~/.cache/vltava-ci
-        key: dependencies-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
-        restore-keys: dependencies-
+        key: builds-${{ github.sha }}
+        restore-keys: builds-
