@@ -1,6 +1,8 @@
 //! The build's version, and the released path of `vltava-node`.
 
-pub use vltava_node as node;
+mod compat;
+
+pub use compat::node;
 
 /// The abbreviated commit of this build, or `unknown` (see `build.rs`). Uncommitted changes do not show in it.
 pub const COMMIT: &str = env!("VLTAVA_BUILD_COMMIT");

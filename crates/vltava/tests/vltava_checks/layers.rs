@@ -94,7 +94,7 @@ fn json_is_parsed_through_the_json_crate() {
     /// Apart from the first, these build no `serde_json::Value` with their direct calls.
     const EXEMPT: [&str; 7] = [
         "json/",
-        "connect-converters/src/json/",
+        "connect-converters/src/json",
         "admin-messages/src/rpc.rs",
         "admin/src/records/filter",
         "registry/src/prescan.rs",
