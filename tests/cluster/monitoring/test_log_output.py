@@ -225,8 +225,8 @@ def test_a_local_cluster_survives_a_full_file_system(spawn, tmp_path):
 
 
 def test_no_library_of_a_server_prints():
-    """The macros panic on a closed output and block on an unread one. Clippy checks the binary's own crate."""
-    may_print = re.compile(r"/(cli|sim|testing)/|/tests?[/.]|/demo/")
+    """The macros panic on a closed output and block on an unread one. Clippy checks the crates of the commands."""
+    may_print = re.compile(r"/(cli|sim|testing)/|/tests?[/.]|/demo[/.]")
     sources = [file for file in CRATES.glob("*/src/**/*.rs") if not may_print.search(f"/{file.relative_to(CRATES)}")]
     assert len(sources) > 100
     printing = re.compile(r"\be?print(ln)?!\(")
