@@ -146,21 +146,28 @@ fn cold_read_is_reported_without_touching_the_disk() {
     for _ in 0..BATCHES {
         append(&mut log, 1, 0);
     }
-    let [records, index] = ["log", "index"].map(|suffix| {
+    let drop_from_cache = |suffix| {
         let file = fs::OpenOptions::new().read(true).open(path.join(format!("{:020}.{suffix}", 0))).expect("there");
         file.sync_all().expect("the disk works");
         let length = file.metadata().expect("it is open").len();
         fs::drop_from_cache(&file, 0, length).expect("the disk works");
         file
-    });
-    // Some file systems are in memory only.
-    if fs::is_in_memory(&records, 0, 1) {
+    };
+    // A read that does not wait still starts read-ahead, which can finish while this thread is preempted. A read that
+    // waits for the disk fails every attempt.
+    let attempts = || 0..20;
+    if attempts().all(|_| fs::is_in_memory(&drop_from_cache("log"), 0, 1)) {
+        // Some file systems are in memory only.
         return;
     }
-    let read = log.reader().read_warm(Offset(0), everything(), 1, usize::MAX);
-    assert!(matches!(read, Ok(WarmRead::Cold)), "{read:?}");
-    // The index has an entry of 8 bytes for each batch. A search reads the last entry, then the middle one.
-    assert!(!fs::is_in_memory(&index, BATCHES / 2 * 8, 8), "the index was read");
+    let stays_cold = |_| {
+        drop_from_cache("log");
+        let index = drop_from_cache("index");
+        let read = log.reader().read_warm(Offset(0), everything(), 1, usize::MAX).expect("the disk works");
+        // The index has an entry of 8 bytes for each batch. A search reads the last entry, then the middle one.
+        matches!(read, WarmRead::Cold) && !fs::is_in_memory(&index, BATCHES / 2 * 8, 8)
+    };
+    assert!(attempts().any(stays_cold), "the records or the index were read");
     assert!(log.reader().read(Offset(0), everything()).is_ok_and(|records| !records.is_empty()));
 }
 
