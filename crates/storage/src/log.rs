@@ -33,8 +33,8 @@ use vltava_types::{LeaderEpoch, Offset, TimestampMs, TopicId};
 
 use crate::error::AtPath;
 use crate::file::lazy_file::LazyFile;
+use crate::segment::Segment;
 use crate::segment::transaction_index::{TransactionIndexFiles, entries_of};
-use crate::segment::{Segment, SegmentEnd};
 use crate::state::epoch_checkpoint::EpochCheckpoint;
 use crate::state::partition_metadata;
 use crate::state::start_epochs::StartEpoch;
@@ -420,10 +420,10 @@ impl Log {
         let _open = sealed.handles()?;
         self.take_snapshot()?;
         let segment = Arc::new(Segment::create(&self.directory, base_offset)?);
-        let end = sealed.end();
+        let time_entries = sealed.time_index.len();
         if let Err(error) = sealed.seal() {
             Segment::remove_files_of(&self.directory, base_offset);
-            return Err(roll_back(&sealed, &end, error));
+            return Err(roll_back(error, || sealed.time_index.truncate(time_entries)));
         }
         self.directory_version += 1;
         let version = self.directory_version;
@@ -478,11 +478,11 @@ pub(crate) fn check_is_free(directory: &Path) -> Result<(), StorageError> {
 
 /// Rolls back a write that failed because the disk is full, and returns the error to report. If the rollback fails too,
 /// the contents of the segment are unknown, and that is a disk failure.
-fn roll_back(segment: &Segment, end: &SegmentEnd, error: StorageError) -> StorageError {
+fn roll_back(error: StorageError, truncate: impl FnOnce() -> Result<(), StorageError>) -> StorageError {
     if !error.is_full() {
         return error;
     }
-    match segment.roll_back(end) {
+    match truncate() {
         Ok(()) => error,
         Err(failure) => failure.into_disk_failure(),
     }

@@ -22,6 +22,9 @@ use checked::Checked;
 use index::{OffsetEntry, OffsetIndex, TimeEntry, TimeIndex, WriteMode};
 use scan::{Scan, ScannedBatch};
 
+/// An index is written when this much of it is unwritten.
+const INDEX_STEP_BYTES: u64 = if cfg!(vltava_sim) { 32 } else { 2 << 10 };
+
 /// A segment, for tools, metrics and tests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentInfo {
@@ -51,15 +54,6 @@ pub(crate) struct Segment {
     pub is_due: AtomicBool,
     /// Shifts that job's steps, so that logs which grow at the same rate do not reach the disk in one burst.
     pub write_phase: u32,
-}
-
-/// Where a segment and its indexes ended before an append.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct SegmentEnd {
-    size: u64,
-    offset_entries: u64,
-    time_entries: u64,
-    largest_timestamp: Option<TimeEntry>,
 }
 
 /// The result of [`Segment::walk_tail`].
@@ -185,29 +179,10 @@ impl Segment {
     }
 
     /// Writes whole, validated batches at the end of the file. They become part of the segment with
-    /// [`Segment::set_size`]. If the disk is full, a part may have been written: see [`Segment::roll_back`].
+    /// [`Segment::set_size`]. If the disk is full, a part may have been written.
     pub fn write(&self, bytes: &[u8]) -> Result<(), StorageError> {
         self.checked().on_append(self.size());
         self.file.write_all_at(bytes, self.size())
-    }
-
-    /// Where the segment and its indexes end.
-    pub fn end(&self) -> SegmentEnd {
-        SegmentEnd {
-            size: self.size(),
-            offset_entries: self.offset_index.len(),
-            time_entries: self.time_index.len(),
-            largest_timestamp: self.largest_timestamp(),
-        }
-    }
-
-    /// Removes what a failed append has written past `end`.
-    pub fn roll_back(&self, end: &SegmentEnd) -> Result<(), StorageError> {
-        self.file.truncate(end.size)?;
-        self.offset_index.truncate(end.offset_entries)?;
-        self.time_index.truncate(end.time_entries)?;
-        *self.largest_timestamp.lock() = end.largest_timestamp;
-        Ok(())
     }
 
     pub fn set_size(&self, size: u64) {
@@ -289,6 +264,12 @@ impl Segment {
 
     pub fn indexes(&self) -> [Arc<LazyFile>; 2] {
         [Arc::clone(self.offset_index.file()), Arc::clone(self.time_index.file())]
+    }
+
+    /// The indexes that have enough unwritten entries for a write.
+    pub fn due_indexes(&self) -> impl Iterator<Item = &Arc<LazyFile>> {
+        let indexes = [self.offset_index.file(), self.time_index.file()];
+        indexes.into_iter().filter(|index| index.unwritten_bytes() >= INDEX_STEP_BYTES)
     }
 
     /// Keeps all files open, so that no operation on the segment needs another file descriptor.

@@ -30,9 +30,6 @@ const DIRECTORY_STEP_BYTES: u64 = 128 * MAX_STEP_BYTES;
 /// A thread that has written due segments looks for more after this long. While it finds some, a commit wakes no thread.
 const ROUND_PAUSE: Duration = Duration::from_millis(4);
 
-/// An index is written when this much of it is unwritten.
-const INDEX_STEP_BYTES: u64 = if cfg!(vltava_sim) { 32 } else { 2 << 10 };
-
 /// The interval of the passes over all tails. A chunk is cached for one to two of them.
 const PASS_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -126,12 +123,12 @@ impl WriteBehind {
         let mut listed = std::mem::take(&mut self.queues.lock().listed);
         listed.retain_mut(|(segment, passes_left)| {
             let Some(segment) = segment.upgrade() else { return false };
-            let [log, indexes @ ..] = segment.files();
+            let log = segment.file();
             *passes_left = passes_left.checked_sub(1).unwrap_or(PASSES_PER_WRITE - 1);
             if (writes_all || *passes_left == 0) && log.unwritten_bytes() > 0 {
                 files.push(Arc::clone(log));
             }
-            files.extend(indexes.into_iter().filter(|index| index.unwritten_bytes() >= INDEX_STEP_BYTES).cloned());
+            files.extend(segment.due_indexes().cloned());
             // Under the tail's lock, so that a concurrent append is either seen here or lists the segment again.
             let mut tail = log.tail();
             tail.expire();

@@ -151,19 +151,15 @@ impl Log {
         let (bytes, segment_position) = (input.bytes, active.size());
         let run = &bytes[*start..last_position + last.size()];
         let mode = self.journal_tail.write_mode(run.len());
+        active.time_index.prepare_append()?;
         match mode {
-            WriteMode::Buffered => {
-                active.time_index.prepare_append()?;
-                self.index_run(&active, mode, headers).expect("buffered index entries need no I/O");
-                active.checked().on_append(segment_position);
-            }
+            WriteMode::Buffered => active.checked().on_append(segment_position),
             // The buffer is full, so the disk is probably slow.
-            WriteMode::Now if self.journal_tail.is_buffering() => {
-                block_in_place(|| self.write_run(&active, run, headers))?
-            }
-            WriteMode::Now => self.write_run(&active, run, headers)?,
+            WriteMode::Now if self.journal_tail.is_buffering() => block_in_place(|| self.write_run(&active, run))?,
+            WriteMode::Now => self.write_run(&active, run)?,
         }
         // From here on nothing fails.
+        self.index_run(&active, headers);
         self.is_closed_cleanly = false;
         let mut end_offset = self.log_end_offset;
         for (header, position) in headers {
@@ -188,36 +184,29 @@ impl Log {
         Ok(())
     }
 
-    /// Writes batches and their index entries to the files, or rolls them back if the disk is full.
-    fn write_run(
-        &mut self,
-        active: &Segment,
-        run: &[u8],
-        headers: &[(BatchHeader, usize)],
-    ) -> Result<(), StorageError> {
-        // Open all files first: a rollback must not fail for lack of a file descriptor.
-        let _open = active.handles()?;
-        let end = active.end();
-        active.write(run).and_then(|()| self.index_run(active, WriteMode::Now, headers)).map_err(|error| {
+    /// Writes batches to the segment's file, or rolls them back if the disk is full.
+    fn write_run(&mut self, active: &Segment, run: &[u8]) -> Result<(), StorageError> {
+        // The write-behind job may not know of this segment.
+        active.due_indexes().try_for_each(|index| index.write_tail())?;
+        // A rollback must not fail for lack of a file descriptor.
+        let _open = active.file().handle()?;
+        active.write(run).map_err(|error| {
             // Until the segment is synced, a crash can bring back the bytes that are removed here.
             self.journal_tail.reset();
-            roll_back(active, &end, error)
+            roll_back(error, || active.truncate_file(active.size()))
         })
     }
 
-    fn index_run(
-        &mut self,
-        active: &Segment,
-        mode: WriteMode,
-        headers: &[(BatchHeader, usize)],
-    ) -> Result<(), StorageError> {
-        let (mut position, mut bytes_since_entry) = (active.size(), self.active.bytes_since_index_entry);
+    /// Adds the entries to the tails of the indexes.
+    fn index_run(&mut self, active: &Segment, headers: &[(BatchHeader, usize)]) {
+        let mut position = active.size();
+        let bytes_since_entry = &mut self.active.bytes_since_index_entry;
         for (header, _) in headers {
-            active.index_batch(mode, position, header, &mut bytes_since_entry, self.config.index_interval_bytes)?;
+            active
+                .index_batch(WriteMode::Buffered, position, header, bytes_since_entry, self.config.index_interval_bytes)
+                .expect("buffered index entries need no I/O");
             position += header.size() as u64;
         }
-        self.active.bytes_since_index_entry = bytes_since_entry;
-        Ok(())
     }
 
     /// Whether a batch needs a new segment, when `run_bytes` are to be written to the active one before it.

@@ -154,6 +154,23 @@ fn a_full_index_rolls_the_segment() {
 }
 
 #[test]
+fn index_entries_are_written_in_steps_and_all_at_a_close() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let path = directory.path().join("orders-0");
+    let mut log = create(&path, LogConfig { index_interval_bytes: 0, ..LogConfig::default() });
+    let entries = |(suffix, width): (&str, u64)| {
+        vltava_host::fs::metadata(path.join(format!("{:020}.{suffix}", 0))).expect("it exists").len() / width
+    };
+    let written = || [("index", 8), ("timeindex", 12)].map(entries);
+    for _ in 0..600 {
+        append(&mut log, 1, 0);
+    }
+    assert_eq!(written(), [512, 513]);
+    log.close().expect("closed");
+    assert_eq!(written(), [599, 599]);
+}
+
+#[test]
 fn lookups_by_time_find_the_first_record_that_is_not_older() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut log = create(&directory.path().join("orders-0"), config());
