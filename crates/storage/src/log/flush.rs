@@ -70,6 +70,16 @@ impl Flush {
         self.epochs.as_ref().map_or(Ok(()), |(checkpoint, epochs)| checkpoint.write_unflushed(epochs))
     }
 
+    /// Whether so much is only in memory that a sync is sure to follow.
+    pub(crate) fn is_worth_starting(&self) -> bool {
+        self.files.iter().any(|file| file.unwritten_bytes() >= SYNC_BYTES as u64)
+    }
+
+    /// Starts to write the bytes to the disk, so that [`Flush::run`] has less to wait for.
+    pub(crate) fn start(&self) {
+        self.files.iter().for_each(|file| file.start_sync());
+    }
+
     /// Blocks until everything is on disk. Does nothing if the log has been deleted.
     ///
     /// An error means that the log directory has failed, and the flush must never be retried. The exception is

@@ -1,9 +1,9 @@
 //! Group commit: one flush makes the pending appends of all logs in a directory durable.
 //!
-//! A thread takes the dirty logs and commits their small appends to the [`Journal`]. It never waits for more work: logs
-//! that become dirty meanwhile form the next group (see [`schedule`]). Logs that must sync their own files, or for which
-//! that is cheaper (see [`cost`]), go to a pool of tasks and delay no commit. Leader epoch checkpoints after a commit are
-//! written one at a time: no acknowledgement waits for them, and an election can produce thousands.
+//! A thread takes the dirty logs and commits their small appends to the [`Journal`]. Logs that become dirty meanwhile
+//! form the next group (see [`schedule`]). Logs that must sync their own files, or for which that is cheaper (see
+//! [`cost`]), go to a pool of tasks and delay no commit. Leader epoch checkpoints after a commit are written one at a
+//! time: no acknowledgement waits for them, and an election can produce thousands.
 //!
 //! A failed flush takes the directory offline and is never retried. The kernel may have dropped the dirty pages, so a
 //! retry could succeed without the data. A checkpoint that cannot be written because the disk is full is not a failed
@@ -11,6 +11,7 @@
 
 mod commit;
 mod cost;
+mod gathering;
 mod queue;
 mod schedule;
 
@@ -42,6 +43,9 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// A busy log waits this long before a small sync, so that the sync takes all of a producer's requests in flight.
 const GATHER_TIME: Duration = Duration::from_millis(1);
+
+/// How many logs start their writeback at the same time. That takes mostly CPU time.
+const WRITEBACK_TASKS: usize = 4;
 
 /// The flusher's view of a log that its owner keeps behind a lock. The methods are called from a blocking thread.
 pub trait Flushable: Send + Sync + 'static {
@@ -75,9 +79,13 @@ struct Shared {
     /// Wakes the committing thread while it lingers. Otherwise `needs_committer` starts one.
     has_dirty_logs: Condvar,
     needs_committer: Notify,
+    /// Wakes the committing thread while it waits for the rest of a group.
+    is_gathered: Condvar,
     is_early_commit_due: Notify,
     costs: Mutex<Costs>,
     syncs: Arc<Lane>,
+    /// Logs whose next bytes can go to the disk while they wait for a sync.
+    writebacks: Lane,
     epoch_checkpoints: Arc<Lane>,
     /// Logs whose flush must be retried, because free space or file descriptors were lacking.
     retries: Mutex<Dirty>,
@@ -87,7 +95,7 @@ struct Shared {
     on_failure: Mutex<Option<OnFailure>>,
 }
 
-/// Logs that wait for one of the tasks that run [`sync_logs`].
+/// Logs that wait for one of the tasks that run [`sync_logs`] or [`start_writebacks`].
 #[derive(Default)]
 struct Lane {
     queue: Mutex<SyncQueue>,
@@ -151,7 +159,9 @@ impl Flusher {
             costs: Mutex::default(),
             has_dirty_logs: Condvar::default(),
             needs_committer: Notify::new(),
+            is_gathered: Condvar::default(),
             syncs: Arc::default(),
+            writebacks: Lane::default(),
             epoch_checkpoints: Arc::default(),
             retries: Mutex::default(),
             has_retries: Notify::new(),
@@ -168,6 +178,9 @@ impl Flusher {
         ];
         for lane in std::iter::repeat_n(&shared.syncs, parallelism.max(1)).chain([&shared.epoch_checkpoints]) {
             tasks.push(task::spawn(task::critical("syncs", sync_logs(Arc::clone(&shared), Arc::clone(lane)))));
+        }
+        for _ in 0..WRITEBACK_TASKS {
+            tasks.push(task::spawn(task::critical("writebacks", start_writebacks(Arc::clone(&shared)))));
         }
         Self { shared, tasks }
     }
@@ -220,7 +233,11 @@ impl Shared {
         }
         let mut commits = self.commits.lock();
         logs.into_iter().for_each(|log| commits.dirty.insert(log));
+        let is_gathered = commits.schedule.gathering.on_request(Instant::now);
         self.wake_committer(commits);
+        if is_gathered {
+            self.is_gathered.notify_one();
+        }
     }
 
     /// A thread that is committing takes the next group without being woken.
@@ -300,7 +317,8 @@ impl Shared {
         // The logs are dropped without the locks.
         let dirty = std::mem::take(&mut *self.commits.lock());
         let retries = std::mem::take(&mut *self.retries.lock());
-        let syncs = [&self.syncs, &self.epoch_checkpoints].map(|lane| std::mem::take(&mut *lane.queue.lock()));
+        let lanes = [&self.syncs, &self.writebacks, &self.epoch_checkpoints];
+        let syncs = lanes.map(|lane| std::mem::take(&mut *lane.queue.lock()));
         drop((dirty, retries, syncs));
         let on_failure = self.on_failure.lock().take();
         if let Some(on_failure) = on_failure {
@@ -310,6 +328,19 @@ impl Shared {
                 "flush failed; taking the log directory offline"
             );
             on_failure(error);
+        }
+    }
+}
+
+impl Lane {
+    /// Waits for a request, and returns it with the time of its start. Call [`SyncQueue::finish`] afterwards.
+    async fn next(&self) -> (Request, Instant) {
+        loop {
+            let began = Instant::now();
+            if let Some(request) = self.queue.lock().start(began) {
+                return (request, began);
+            }
+            self.has_requests.notified().await;
         }
     }
 }
@@ -337,12 +368,7 @@ async fn write_behind(shared: Arc<Shared>) {
 
 async fn sync_logs(shared: Arc<Shared>, lane: Arc<Lane>) {
     while !shared.has_failed() {
-        let began = Instant::now();
-        let request = lane.queue.lock().start(began);
-        let Some(request) = request else {
-            lane.has_requests.notified().await;
-            continue;
-        };
+        let (request, began) = lane.next().await;
         let (shared, lane) = (Arc::clone(&shared), Arc::clone(&lane));
         task::blocking(move || {
             let synced = shared.sync(&request, began);
@@ -356,6 +382,21 @@ async fn sync_logs(shared: Arc<Shared>, lane: Arc<Lane>) {
                     shared.fail(error);
                 }
             }
+        })
+        .await;
+    }
+}
+
+/// A sync writes the data and then the metadata. This takes the first step for a log's next sync while one is running.
+async fn start_writebacks(shared: Arc<Shared>) {
+    while !shared.has_failed() {
+        let (Request { log, .. }, _) = shared.writebacks.next().await;
+        let shared = Arc::clone(&shared);
+        task::blocking(move || {
+            if let Some(flush) = log.begin_flush(&shared.log_dir) {
+                flush.start();
+            }
+            shared.writebacks.queue.lock().finish(&log, false);
         })
         .await;
     }

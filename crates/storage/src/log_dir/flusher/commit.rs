@@ -30,6 +30,8 @@ struct Group {
     /// Those that the journal can take, each with whether its epoch checkpoint is due.
     logs: Vec<(Arc<dyn Flushable>, bool)>,
     flushes: Vec<Flush>,
+    /// How many requests have marked them dirty.
+    requests: u32,
 }
 
 pub(super) async fn run(shared: Arc<Shared>) {
@@ -38,7 +40,13 @@ pub(super) async fn run(shared: Arc<Shared>) {
         shared.needs_committer.notified().await;
         let (shared, mut began) = (Arc::clone(&shared), Instant::now());
         group = thread::run(async move {
-            while group.begin_main(&shared) || linger(&shared).await {
+            loop {
+                if gather(&shared).await {
+                    began = Instant::now();
+                }
+                if !group.begin_main(&shared) && !linger(&shared).await {
+                    break;
+                }
                 if !group.flushes.is_empty() {
                     thread::disk_io(|| group.commit(&shared, Journal::commit, began)).await;
                 }
@@ -48,6 +56,18 @@ pub(super) async fn run(shared: Arc<Shared>) {
         })
         .await;
     }
+}
+
+/// Waits for the rest of a group, if more requests are expected. Returns whether it has waited.
+async fn gather(shared: &Shared) -> bool {
+    let timeout = {
+        let mut commits = shared.commits.lock();
+        if commits.dirty.logs.is_empty() { None } else { commits.schedule.begin_gathering(Instant::now) }
+    };
+    let Some(timeout) = timeout else { return false };
+    let is_gathered = |commits: &Commits| commits.schedule.gathering.deadline().is_none();
+    shared.is_gathered.wait_unless(&shared.commits, is_gathered, timeout).await;
+    true
 }
 
 /// Waits for a dirty log. Returns false if the thread should end.
@@ -62,7 +82,7 @@ pub(super) async fn run_early(shared: Arc<Shared>) {
         shared.is_early_commit_due.notified().await;
         let (shared, began) = (Arc::clone(&shared), Instant::now());
         group = task::blocking(move || {
-            shared.commits.lock().dirty.move_to(&mut group.dirty);
+            group.take_dirty(&mut shared.commits.lock());
             group.prepare(&shared, true);
             group.commit(&shared, commit_early, began);
             let mut commits = shared.commits.lock();
@@ -85,7 +105,7 @@ impl Group {
     /// Takes the dirty logs for a main commit. Returns false if there are none, and the next dirty log then wakes a task.
     fn begin_main(&mut self, shared: &Shared) -> bool {
         let mut commits = shared.commits.lock();
-        commits.dirty.move_to(&mut self.dirty);
+        self.take_dirty(&mut commits);
         if self.dirty.is_empty() || shared.has_failed() {
             commits.schedule.end_main();
             drop(commits);
@@ -100,16 +120,28 @@ impl Group {
         true
     }
 
+    fn take_dirty(&mut self, commits: &mut Commits) {
+        commits.dirty.move_to(&mut self.dirty);
+        self.requests = commits.schedule.gathering.take_requests();
+    }
+
     /// Begins the flushes of the dirty logs, and queues those that do not go to the journal for a sync of their own files.
     fn prepare(&mut self, shared: &Shared, has_waited: bool) {
         for log in self.dirty.drain(..) {
-            // A commit would repeat the bytes that are being synced. A blocked log returns once its lock is free.
             let is_syncing = shared.syncs.queue.lock().contains(&log);
-            if is_syncing || log.is_blocked() {
+            // It returns once its lock is free.
+            if log.is_blocked() {
                 shared.request_sync(log, true);
                 continue;
             }
             match log.begin_flush(&shared.log_dir) {
+                // A commit would repeat the bytes that are being synced.
+                flush if is_syncing => {
+                    if flush.is_some_and(|flush| flush.is_worth_starting()) {
+                        shared.enqueue(&shared.writebacks, Request { log: Arc::clone(&log), may_use_journal: false });
+                    }
+                    shared.request_sync(log, true);
+                }
                 Some(flush) if shared.chooses_journal(&flush, has_waited) => {
                     self.logs.push((log, flush.epochs.is_some()));
                     self.flushes.push(flush);
@@ -141,7 +173,7 @@ impl Group {
         };
         if commit == Commit::Durable {
             let took = shared.on_durable(Some(Flushed::ByCommit), began);
-            shared.commits.lock().schedule.on_committed(took);
+            shared.commits.lock().schedule.on_committed(self.requests, took, Instant::now());
         }
         for ((log, has_new_epochs), flush) in members {
             match commit {

@@ -1,11 +1,13 @@
 //! Decides when a commit begins (ADR 8). Owns no clock.
 //!
-//! *Main* commits follow each other without a pause while any log is dirty. On a slow disk, an *early* commit runs
-//! beside a main one, so that a record does not wait for two of them in turn.
+//! *Main* commits follow each other while any log is dirty. On a slow disk, an *early* commit runs beside a main one, so
+//! that a record does not wait for two of them in turn. There a main commit may also wait for its group: see [`Gathering`].
 
 use std::time::Duration;
 
 use tokio::time::Instant;
+
+use super::gathering::Gathering;
 
 /// Early commits double the writes, which a volume limits to about 3,000 a second.
 const MIN_SLOW_COMMIT: Duration = Duration::from_millis(if cfg!(vltava_sim) { 0 } else { 1 });
@@ -29,6 +31,7 @@ pub(super) struct Schedule {
     early_began: Option<Instant>,
     /// The duration of the fastest recent commit.
     latency: Option<Duration>,
+    pub gathering: Gathering,
 }
 
 #[derive(Debug)]
@@ -53,6 +56,13 @@ impl Schedule {
         let is_due = main.groups == 1 || main.began + latency / 2 <= now;
         self.early_began = is_due.then_some(now);
         is_due.then_some(Kind::Early)
+    }
+
+    /// How long the main task may wait for the rest of its next group. No early commit takes a part of it meanwhile.
+    pub fn begin_gathering(&mut self, now: impl FnOnce() -> Instant) -> Option<Duration> {
+        let timeout = self.gathering.deadline()?.checked_duration_since(now())?;
+        self.main.as_mut()?.has_room_beside = false;
+        Some(timeout)
     }
 
     /// The main task takes the next group. Returns whether its logs had to wait for a commit.
@@ -81,8 +91,13 @@ impl Schedule {
         }
     }
 
-    pub fn on_committed(&mut self, took: Duration) {
-        self.latency = Some(self.latency.map_or(took, |latency| took.min(latency + latency / LATENCY_GROWTH_DIVISOR)));
+    /// A commit is about to acknowledge `requests`.
+    pub fn on_committed(&mut self, requests: u32, took: Duration, now: Instant) {
+        let latency = self.latency.map_or(took, |latency| took.min(latency + latency / LATENCY_GROWTH_DIVISOR));
+        self.latency = Some(latency);
+        if latency >= MIN_SLOW_COMMIT {
+            self.gathering.on_committed(requests, latency, now);
+        }
     }
 
     /// When the oldest running commit began.
@@ -99,7 +114,7 @@ mod tests {
 
     fn committing(latency: Duration, groups: usize, bytes: usize, has_spare_file: bool, now: Instant) -> Schedule {
         let mut schedule = Schedule::default();
-        schedule.on_committed(latency);
+        schedule.on_committed(0, latency, now);
         assert_eq!(schedule.on_dirty(|| now), Some(Kind::Main));
         for group in 0..groups {
             assert_eq!(schedule.begin_main(now), group > 0);
@@ -130,6 +145,21 @@ mod tests {
         let now = Instant::now();
         let mut schedule = committing(4 * MS, 2, 1000, true, now);
         assert_eq!([1, 2].map(|ms| schedule.on_dirty(|| now + ms * MS)), [None, Some(Kind::Early)]);
+    }
+
+    #[test]
+    fn only_a_slow_disk_gathers_a_group_and_no_early_commit_splits_it() {
+        let now = Instant::now();
+        for (latency, timeout) in [(2 * MS, Some(MS)), (MS / 4, None)] {
+            let mut schedule = committing(latency, 1, 1000, true, now);
+            for _ in 0..100 {
+                schedule.gathering.on_request(|| now);
+                schedule.on_committed(1, latency, now);
+            }
+            assert_eq!(schedule.begin_gathering(|| now + 2 * latency), None, "the deadline has passed");
+            assert_eq!(schedule.begin_gathering(|| now), timeout);
+            assert_eq!(schedule.on_dirty(|| now), None);
+        }
     }
 
     #[test]

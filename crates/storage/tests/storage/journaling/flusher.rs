@@ -1,9 +1,12 @@
 //! The flusher's commits.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use vltava_host::{task, thread};
 use vltava_storage::{Flushable, Flusher};
 
 use super::*;
@@ -63,4 +66,49 @@ async fn logs_that_are_marked_together_share_a_commit() {
 async fn a_log_that_is_blocked_before_or_after_its_commit_becomes_durable_later() {
     assert_eq!(flushes(1, &[true]).await, 1);
     assert_eq!(flushes(1, &[false, true]).await, 2);
+}
+
+/// A log whose first sync ends only on request.
+struct Syncing {
+    log: Mutex<Log>,
+    is_syncing: Notify,
+    may_end: Mutex<mpsc::Receiver<()>>,
+}
+
+impl Flushable for Syncing {
+    fn begin_flush(&self, _log_dir: &Path) -> Option<Flush> {
+        self.log.lock().begin_flush()
+    }
+
+    fn end_flush(&self, flush: &Flush) {
+        self.is_syncing.notify_one();
+        let _ = self.may_end.lock().recv();
+        self.log.lock().end_flush(flush);
+    }
+}
+
+/// The clock stands still while the sync runs, so no periodic job writes the segment.
+#[tokio::test(start_paused = true)]
+async fn a_large_append_is_written_while_the_previous_one_is_synced() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let (log_dir, log) = start(root.path()).await;
+    let (end_sync, may_end) = mpsc::channel();
+    let syncing = Arc::new(Syncing { log: Mutex::new(log), is_syncing: Notify::new(), may_end: Mutex::new(may_end) });
+    let flusher = Flusher::start_with_journal(&log_dir, 2, |_| {}, |error| panic!("{error}"));
+    let produce = || {
+        append_bytes(&mut syncing.log.lock(), 300 << 10);
+        flusher.mark_dirty(Arc::clone(&syncing) as Arc<dyn Flushable>);
+    };
+    produce();
+    syncing.is_syncing.notified().await;
+    produce();
+    let is_written = || fs::metadata(segment(root.path())).expect("it exists").len() > 600 << 10;
+    for _ in 0..30_000 {
+        if !is_written() {
+            task::blocking(|| thread::sleep(Duration::from_millis(1))).await;
+        }
+    }
+    assert!(is_written());
+    assert_eq!(syncing.log.lock().recovery_point(), Offset(0));
+    drop(end_sync);
 }
