@@ -14,10 +14,24 @@ from harness.processes import wait_for
 #: The images are sparse. A smaller disk would have no write reserve, and so no buffered appends.
 DISK_BYTES = 3 << 30
 MKFS_OPTIONS = {"ext4": ["-e", "remount-ro", "-E", "lazy_journal_init=1"], "xfs": [], "btrfs": []}
+#: `fuse` is bindfs over ext4.
+FILE_SYSTEMS = [*MKFS_OPTIONS, "fuse"]
+
+
+def tool_for(file_system: str) -> str:
+    return "bindfs" if file_system == "fuse" else f"mkfs.{file_system}"
 
 
 def is_available(file_system: str) -> bool:
-    return bool(shutil.which(f"mkfs.{file_system}")) and file_system in Path("/proc/filesystems").read_text().split()
+    return bool(shutil.which(tool_for(file_system))) and file_system in Path("/proc/filesystems").read_text().split()
+
+
+def unmount(mount_point: Path) -> None:
+    def is_unmounted() -> bool:
+        return subprocess.run(["umount", mount_point], capture_output=True, check=False).returncode == 0
+
+    # The kernel releases a loop device's image a little after its file system is unmounted.
+    wait_for(f"{mount_point} to be unused", is_unmounted)
 
 
 class Volume:
@@ -37,15 +51,30 @@ class Volume:
         subprocess.run(["mount", "-o", self.options, self.image, self.mount_point], check=True)
 
     def unmount(self) -> None:
-        def is_unmounted() -> bool:
-            subprocess.run(["umount", self.mount_point], capture_output=True, check=False)
-            return not self.mount_point.is_mount()
-
-        # The kernel releases a loop device's image a little after its file system is unmounted.
-        wait_for(f"{self.mount_point} to be unused", is_unmounted)
+        unmount(self.mount_point)
 
     def shut_down(self) -> None:
         shut_down(self.mount_point)
+
+
+class FuseVolume:
+    """A view of a new ext4 file system through FUSE."""
+
+    def __init__(self, image: Path, mount_point: Path, size: int) -> None:
+        self.below, self.mount_point = Volume(image, mount_point.with_name("below"), "ext4", size), mount_point
+        mount_point.mkdir()
+        self.mount_view()
+
+    def mount_view(self) -> None:
+        subprocess.run(["bindfs", self.below.mount_point, self.mount_point], check=True)
+
+    def mount(self) -> None:
+        self.below.mount()
+        self.mount_view()
+
+    def unmount(self) -> None:
+        unmount(self.mount_point)
+        self.below.unmount()
 
 
 class Disk:
@@ -53,7 +82,9 @@ class Disk:
 
     def __init__(self, mount_point: Path, file_system: str) -> None:
         self.outer = Volume(mount_point.with_name("outer.img"), mount_point.with_name("outer"), "ext4", 2 * DISK_BYTES)
-        self.inner = Volume(self.outer.mount_point / "disk.img", mount_point, file_system, DISK_BYTES)
+        image = self.outer.mount_point / "disk.img"
+        self.inner = (FuseVolume(image, mount_point, DISK_BYTES) if file_system == "fuse"
+                      else Volume(image, mount_point, file_system, DISK_BYTES))
         subprocess.run(["sync", "--file-system", mount_point, self.outer.mount_point], check=True)
 
     def cut_power(self) -> None:

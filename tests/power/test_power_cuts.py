@@ -7,12 +7,13 @@ from contextlib import ExitStack, closing
 import pytest
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
+from harness import wire
 from harness.history import EAGER, RunningProducer, check, read_all
 from harness.log_files import assert_replicas_identical
 from harness.processes import Cluster, replicated_on, wait_for
 from harness.slow_disk import SlowDisks, has_commits_in_both_journal_files
 from harness.startup import command
-from power.disk import MKFS_OPTIONS, Disk, is_available
+from power.disk import FILE_SYSTEMS, Disk, is_available, tool_for
 
 PARTITIONS = 6
 #: Small appends go through the journal, and large ones flush their segment.
@@ -55,10 +56,10 @@ class PoweredCluster(Cluster):
         self.wait_in_sync(topic)
 
 
-@pytest.fixture(params=MKFS_OPTIONS)
+@pytest.fixture(params=FILE_SYSTEMS)
 def start(request, tmp_path):
     name = request.param
-    assert is_available(name), f"needs mkfs.{name} and the loaded kernel module, or TEST_WITHOUT={name}"
+    assert is_available(name), f"needs {tool_for(name)} and the loaded kernel module, or TEST_WITHOUT={name}"
     with ExitStack() as stack:
         def start(brokers, sync_ms=0, has_journal_disk=False):
             cluster = PoweredCluster(tmp_path, brokers, name, stack, has_journal_disk)
@@ -156,6 +157,30 @@ def test_early_commits_are_durable(start, request):
         cluster.wait_in_sync("events")
     producer.stop()
     print(check(producer, read_all(cluster.bootstrap, "events", PARTITIONS), []))
+
+
+@pytest.mark.parametrize("event", ["creation", "stop", "recovery"])
+def test_logs_that_are_synced_together_survive(start, event):
+    cluster, partitions = start(1), range(120)
+    broker = cluster.broker(1)
+
+    def append_to_all():
+        cluster.wait_in_sync("wide")
+        with broker.connect() as connection:
+            return {wire.produce(connection, "wide", index, wire.record_batch([b"record"])) for index in partitions}
+
+    # After a process crash, recovery must also sync what was only in the page cache.
+    durability = "page-cache" if event == "recovery" else "flush"
+    command(broker, "topics", "create", "wide", f"--partitions={len(partitions)}",
+            f"--config=vltava.durability={durability}", "--config=segment.ms=3600000")
+    assert append_to_all() == {("NONE", 0)}
+    if event == "stop":
+        broker.stop()
+    elif event == "recovery":
+        broker.kill()
+        cluster.start()
+    cluster.power_cycle(cluster.brokers)
+    assert append_to_all() == {("NONE", 1)}
 
 
 def test_a_cut_loses_records_that_were_not_flushed(start):

@@ -62,7 +62,6 @@ pub fn portable() -> anyhow::Result<()> {
     let packages = ["host", "storage", "replica", "broker"].map(|name| format!("--package=vltava-{name}"));
     let feature = "--features=vltava-host/portable";
     run(cargo().args(["test", "--no-fail-fast", feature]).args(&packages))?;
-    run(cargo().args(["test", feature]).args(&packages).args(["--lib", "without_syncfs", "--", "--ignored"]))?;
     run(test_as_root().arg(feature).args(&packages).args(PRIVILEGED_TESTS))
 }
 

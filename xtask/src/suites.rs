@@ -112,7 +112,7 @@ const SUITES: &[Suite] = &[
     }),
     tests(Long, "confluent-2.6.1", "confluent-kafka 2.6.1", runners::old_confluent),
     tests(Long, "old-secure-clients", "Old clients with TLS and SASL", runners::old_secure_clients),
-    tests(Long, "power-cuts", "Power cuts on ext4, XFS and btrfs. Needs root", runners::power_cuts),
+    tests(Long, "power-cuts", "Power cuts on ext4, XFS, btrfs and FUSE. Needs root", runners::power_cuts),
     whole(Long, "long-patterns", "Patterns and host names beside Java", runners::long_patterns),
     whole(Long, "long-elections", "The model of elections, with more faults", runners::long_elections),
     whole(Long, "long-balancer", "The balancer in a modelled month, with every plan", runners::long_balancer),

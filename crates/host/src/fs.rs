@@ -21,16 +21,16 @@ pub use crate::disk::{
     read_to_string, remove_dir, remove_dir_all, remove_file, rename, symlink, write,
 };
 
-#[expect(deprecated, reason = "keeps the old name at its old path")]
-pub use crate::compat::are_too_many_open;
-pub use sync_batch::SyncBatch;
+#[expect(deprecated, reason = "keeps the old names at their old paths")]
+pub use crate::compat::{
+    HAS_FILE_SYSTEM_SYNC, are_too_many_open, does_file_system_sync_report_errors, is_file_system_sync_cheap,
+    sync_file_system,
+};
+pub use sync_batch::{SyncBatch, start_sync, sync_concurrently};
 
 use std::io;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
-
-/// Whether the platform supports [`sync_file_system`]. Without it, a [`SyncBatch`] is the fastest way to sync many files.
-pub const HAS_FILE_SYSTEM_SYNC: bool = cfg!(any(vltava_sim, all(target_os = "linux", not(feature = "portable"))));
 
 /// An open directory. Open it before changing its entries, so that the sync cannot fail for lack of file descriptors.
 #[derive(Debug)]
@@ -59,7 +59,8 @@ impl Directory {
         return crate::disk::sync_dir(&self.path);
     }
 
-    /// See [`sync_file_system`].
+    /// Calls `syncfs`, which also waits for other processes' writes. Returns false if the platform lacks it.
+    #[deprecated(since = "0.1.7", note = "on FUSE it succeeds without reaching the disk; use `SyncBatch`")]
     #[cfg_attr(vltava_sim, track_caller)]
     pub fn sync_file_system(&self) -> io::Result<bool> {
         #[cfg(not(vltava_sim))]
@@ -204,40 +205,6 @@ pub fn allocate(path: &Path, bytes: u64) -> io::Result<()> {
     #[cfg(vltava_sim)]
     {
         crate::disk::allocate(path, bytes)
-    }
-}
-
-/// Makes all writes to the file system that holds `path` durable, including those of other processes. This is much
-/// faster than syncing many files one by one. Returns false if the platform does not support it.
-#[cfg_attr(vltava_sim, track_caller)]
-pub fn sync_file_system(path: &Path) -> io::Result<bool> {
-    Directory::open(path)?.sync_file_system()
-}
-
-/// Whether [`sync_file_system`] reports a failed writeback. Linux does since 5.8, which also introduced mount ids.
-#[must_use]
-pub fn does_file_system_sync_report_errors() -> bool {
-    #[cfg(not(vltava_sim))]
-    {
-        crate::os::mount_id(Path::new("/")).is_some()
-    }
-    #[cfg(vltava_sim)]
-    {
-        true
-    }
-}
-
-/// Whether [`sync_file_system`] is supported, and would now have little else to write.
-#[must_use]
-pub fn is_file_system_sync_cheap() -> bool {
-    #[cfg(not(vltava_sim))]
-    {
-        const MAX_DIRTY_BYTES: u64 = 128 << 20;
-        crate::os::dirty_bytes().is_some_and(|bytes| bytes <= MAX_DIRTY_BYTES)
-    }
-    #[cfg(vltava_sim)]
-    {
-        true
     }
 }
 

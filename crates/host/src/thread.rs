@@ -1,9 +1,10 @@
-//! Jobs that keep a blocking thread, and wait on it for more work.
+//! Work on blocking threads, such as jobs that keep a thread and wait on it for more work.
 //!
 //! The simulator has only one thread, so such a job is written as a future that awaits wherever its thread would block.
 //! In a normal build, the functions here block instead of yielding, and the job runs to its end in one poll. In the
 //! simulator, other tasks run at each of those points.
 
+use std::panic::resume_unwind;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -40,6 +41,34 @@ pub async fn disk_io<T>(work: impl FnOnce() -> T) -> T {
     return work();
     #[cfg(vltava_sim)]
     task::with_disk_delay(work).await
+}
+
+/// Runs blocking `work` for each item, on this thread and up to `threads - 1` new ones. No item is begun after an error.
+/// This thread calls `on_progress` after each of its own items. The simulator runs them all here, in order.
+pub fn try_for_each<T, E: Send>(
+    threads: usize,
+    items: impl ExactSizeIterator<Item = T> + Send,
+    work: impl Fn(T) -> Result<(), E> + Sync,
+    on_progress: impl Fn(),
+) -> Result<(), E> {
+    let threads = if cfg!(vltava_sim) { 1 } else { threads.min(items.len()) };
+    let items = Mutex::new(Some(items));
+    let next = || items.lock().as_mut()?.next();
+    let run = |on_progress: &dyn Fn()| {
+        while let Some(item) = next() {
+            work(item).inspect_err(|_| *items.lock() = None)?;
+            on_progress();
+        }
+        Ok(())
+    };
+    let name = std::thread::current().name().unwrap_or_default().to_owned();
+    std::thread::scope(|scope| {
+        // If the system refuses a thread, the others do its share.
+        let spawn = |_| std::thread::Builder::new().name(name.clone()).spawn_scoped(scope, || run(&|| {})).ok();
+        let helpers: Vec<_> = (1..threads).map_while(spawn).collect();
+        run(&on_progress)?;
+        helpers.into_iter().try_for_each(|helper| helper.join().unwrap_or_else(|panic| resume_unwind(panic)))
+    })
 }
 
 /// Sleeps on a thread that may block. In the simulator it returns at once.
@@ -102,5 +131,25 @@ async fn preempt() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     } else {
         tokio::task::yield_now().await;
+    }
+}
+
+#[cfg(all(test, not(vltava_sim)))]
+mod tests {
+    use std::sync::Barrier;
+
+    use super::try_for_each;
+
+    #[test]
+    fn the_error_of_any_thread_is_returned() {
+        let caller = std::thread::current().id();
+        for fails_on_caller in [false, true] {
+            let all_have_begun = Barrier::new(4);
+            let work = |_| {
+                all_have_begun.wait();
+                if (std::thread::current().id() == caller) == fails_on_caller { Err(()) } else { Ok(()) }
+            };
+            assert_eq!(try_for_each(4, 0..4, work, || {}), Err(()));
+        }
     }
 }

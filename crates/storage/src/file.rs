@@ -21,8 +21,3 @@ use crate::error::AtPath;
 pub(crate) fn remove_if_present(path: &Path) -> Result<(), StorageError> {
     fs::remove_if_present(path).at(path)
 }
-
-/// A log's directory may be a mount point or a link to another device, which a sync of the file system does not cover.
-pub(crate) fn device_of(path: &Path) -> Option<u64> {
-    fs::file_id(&fs::metadata(path).ok()?).map(|(device, _)| device)
-}

@@ -70,7 +70,6 @@ use vltava_host::{fs, task};
 use vltava_types::{DirectoryId, Offset, TopicId};
 
 use crate::error::AtPath;
-use crate::file::device_of;
 use crate::file::lazy_file::LazyFile;
 use crate::file::tail::Chunk;
 use crate::segment::Segment;
@@ -420,26 +419,17 @@ impl Journal {
     }
 }
 
-/// Syncs written segments of a log directory, in the fastest way for their number.
-#[cfg_attr(vltava_sim, track_caller)]
+/// Syncs written segments of a log directory.
 fn sync_together(log_dir: &Path, segments: &[impl Borrow<LazyFile>]) -> Result<(), StorageError> {
-    /// The simulator's directories are small, and both ways must be tested.
-    const FEW: usize = if cfg!(vltava_sim) { 1 } else { 100 };
-    let mut segments = segments.iter().map(Borrow::borrow);
-    // A sync of the file system does not report an error that an earlier sync has consumed.
-    segments.clone().try_for_each(LazyFile::check_no_sync_failed)?;
-    if !fs::HAS_FILE_SYSTEM_SYNC {
-        let directory = fs::Directory::open(log_dir).at(log_dir)?;
-        let batch = fs::SyncBatch::new(&directory).at(log_dir)?;
-        segments.try_for_each(|segment| batch.add(&*segment.descriptor()?).at(segment.path()))?;
-        batch.finish().at(log_dir)?;
-    } else {
-        let (is_synced, device) =
-            (FEW < segments.len() && fs::sync_file_system(log_dir).at(log_dir)?, device_of(log_dir));
-        let is_elsewhere = |segment: &LazyFile| device_of(segment.path()).is_some_and(|other| Some(other) != device);
-        for segment in segments.filter(|segment| !is_synced || is_elsewhere(segment)) {
-            segment.sync_data()?;
-        }
+    let segments: Vec<&LazyFile> = segments.iter().map(Borrow::borrow).collect();
+    if segments.is_empty() {
+        return Ok(());
     }
-    Ok(())
+    segments.iter().for_each(|segment| segment.start_sync());
+    let directory = fs::Directory::open(log_dir).at(log_dir)?;
+    let batch = fs::SyncBatch::new(&directory).at(log_dir)?;
+    fs::sync_concurrently(segments.iter(), |segment| batch.add(&*segment.descriptor()?).at(segment.path()), || {})?;
+    batch.finish().at(log_dir)?;
+    // The batch does not report an error that another sync has consumed.
+    segments.into_iter().try_for_each(LazyFile::check_no_sync_failed)
 }

@@ -1,4 +1,7 @@
-//! Syncs many files with one flush of the drive's cache.
+//! Syncs many files: start all their writes, and then sync each, on several threads.
+//!
+//! `syncfs` is no substitute. It waits for the writes of all other processes, without a sign of progress. On FUSE it
+//! succeeds without reaching the disk.
 //!
 //! On macOS, `fsync` only moves a file's data to the drive. [`File::sync_all`] and [`File::sync_data`] therefore use
 //! `F_FULLFSYNC`, which takes milliseconds because it flushes the drive's whole cache. That flush also makes every
@@ -7,10 +10,38 @@
 use std::io;
 use std::path::Path;
 
-use super::{Directory, File, OpenOptions, file_id};
+use super::{Directory, File, OpenOptions, file_id, max_open_files, start_writeback};
+use crate::thread;
+
+/// Syncs that wait at the same time share the file system's commits and the drive's flushes.
+const SYNC_THREADS: usize = 32;
+
+/// A low limit on open files allows fewer threads, because each opens a few.
+const OPEN_FILES_PER_THREAD: usize = 32;
+
+/// Starts to write a file to the disk. Files that are started together share the file system's commit of their metadata.
+/// Only a hint: the sync reports any error. It waits while the disk's queue is full, and calls `on_progress` in between.
+pub fn start_sync(path: &Path, on_progress: impl Fn()) {
+    const STEP_BYTES: usize = 8 << 20;
+    let Some(metadata) = super::metadata(path).ok().filter(|metadata| metadata.is_file()) else { return };
+    let Ok(file) = OpenOptions::new().read(true).open(path) else { return };
+    for position in (0..metadata.len()).step_by(STEP_BYTES) {
+        start_writeback(&file, position, STEP_BYTES as u64);
+        on_progress();
+    }
+}
+
+/// [`thread::try_for_each`], with the number of threads that suits syncs.
+pub fn sync_concurrently<T, E: Send>(
+    items: impl ExactSizeIterator<Item = T> + Send,
+    sync: impl Fn(T) -> Result<(), E> + Sync,
+    on_progress: impl Fn(),
+) -> Result<(), E> {
+    thread::try_for_each(SYNC_THREADS.min(max_open_files() / OPEN_FILES_PER_THREAD), items, sync, on_progress)
+}
 
 /// Files and directories that are all durable once [`SyncBatch::finish`] returns. A crash before that may keep any of
-/// their changes, in any order. Unlike [`super::sync_file_system`], it does not write other files.
+/// their changes, in any order.
 #[derive(Debug)]
 #[must_use = "nothing is durable before `finish`"]
 pub struct SyncBatch<'a> {
@@ -19,6 +50,9 @@ pub struct SyncBatch<'a> {
 }
 
 impl<'a> SyncBatch<'a> {
+    /// Whether a batch needs fewer flushes of the drive than separate syncs do.
+    pub const SAVES_FLUSHES: bool = cfg!(all(not(vltava_sim), any(not(target_os = "linux"), feature = "portable")));
+
     /// Starts a batch for the device that holds `directory`. A file on another device costs a flush of its own.
     pub fn new(directory: &'a Directory) -> io::Result<Self> {
         #[cfg(not(vltava_sim))]

@@ -1162,8 +1162,7 @@ async fn an_image_is_applied_while_newer_images_add_partitions_faster_than_they_
 
 /// The first consumer group creates that many partitions, and each drive flush takes milliseconds on macOS.
 #[tokio::test(flavor = "multi_thread")]
-#[cfg_attr(target_os = "linux", ignore = "with syncfs, dirty pages decide; part of `just test portable`")]
-async fn few_and_many_new_logs_share_a_sync_without_syncfs() {
+async fn new_logs_share_a_sync() {
     let cluster = Cluster::start(1, &[]).await;
     cluster.leader(partition_of(cluster.create_topic("single", &[&[1]], &[]))).await;
     cluster.create_topic("many", &[&[1][..]; 50], &[]);
@@ -1171,7 +1170,8 @@ async fn few_and_many_new_logs_share_a_sync_without_syncfs() {
     until("all replicas are hosted", || manager.partitions().len() == 51).await;
     // Only a log with syncs of its own starts with indexes.
     let log_dir = manager.log_dirs.disks()[0].log_dir.path();
-    for log in (0..50).map(|index| format!("many-{index}")).chain(["single-0".to_owned()]) {
+    let single = vltava_host::fs::SyncBatch::SAVES_FLUSHES.then(|| "single-0".to_owned());
+    for log in (0..50).map(|index| format!("many-{index}")).chain(single) {
         let has = |extension| log_dir.join(&log).join("00000000000000000000").with_extension(extension).exists();
         assert!(has("log") && !has("index"), "{log}");
     }

@@ -35,7 +35,7 @@ pub(super) async fn detect(
 
 struct Sample {
     steps: u64,
-    /// A sync of a file system is one step, however long it takes. The page cache drains meanwhile.
+    /// The sync of a large file is one step, however long it takes. The page cache drains meanwhile.
     dirty_bytes: u64,
 }
 

@@ -65,11 +65,6 @@ impl Flush {
         }
     }
 
-    /// Writes the epoch checkpoint without syncing it, for a caller that syncs the whole file system afterwards.
-    pub(crate) fn write_epochs_unflushed(&self) -> Result<(), StorageError> {
-        self.epochs.as_ref().map_or(Ok(()), |(checkpoint, epochs)| checkpoint.write_unflushed(epochs))
-    }
-
     /// Blocks until everything is on disk. Does nothing if the log has been deleted.
     ///
     /// An error means that the log directory has failed, and the flush must never be retried. The exception is

@@ -238,6 +238,7 @@ impl Log {
             log.recovery_point = log_end_offset;
             log.directory_flushed = log.directory_version;
         } else {
+            log.sync_snapshots_of_rolls()?;
             log.add_recovered_to_next_flush(first_scanned);
             if is_empty && !topic_id.is_zero() {
                 // The process may have ended between the creation of the log and its sync.
@@ -264,6 +265,17 @@ impl Log {
             return self.roll(self.log_end_offset);
         }
         shared.try_for_each(|file| file.unshared(u64::MAX).map(drop))
+    }
+
+    /// Syncs the snapshots that a roll may have left only in the page cache. Once the earlier segments are deleted, nothing
+    /// else has their producers. They cannot wait for the next flush, because a truncation may remove them before it.
+    fn sync_snapshots_of_rolls(&self) -> Result<(), StorageError> {
+        for offset in self.segments.iter().map(|segment| segment.base_offset) {
+            if self.recovery_point <= offset && self.snapshots.contains(&offset) {
+                LazyFile::new(file_path(&self.directory, offset, SNAPSHOT_SUFFIX)).sync_data()?;
+            }
+        }
+        Ok(())
     }
 
     /// Adds the recovered segments to the next flush. If only the process crashed, they may exist only in the page

@@ -1,6 +1,6 @@
-//! Closes many logs with a few shared syncs.
+//! Closes many logs together.
 //!
-//! Each round writes for all logs, and then syncs once. The first two have nothing to do unless transactions were aborted.
+//! Each round writes for all logs, and then syncs what it wrote. The first two have nothing to do unless transactions were aborted.
 //!
 //! 1. Write the changed transaction indexes under temporary names.
 //! 2. Rename them. They must be durable before a producer snapshot exists.
@@ -14,15 +14,10 @@ use vltava_host::fs;
 
 use super::LogDir;
 use crate::error::{AtPath, ignore_if_full};
-use crate::file::device_of;
 use crate::file::names::SNAPSHOT_SUFFIX;
 use crate::file::staged::Stager;
 use crate::segment::transaction_index::{StagedIndexes, entries_of};
 use crate::{Log, StorageError};
-
-/// Up to this many files are synced one by one, because a sync of the file system also waits for other processes' writes.
-/// The simulator's directories are small, and both ways must be tested.
-const FEW_FILES: usize = if cfg!(vltava_sim) { 6 } else { 100 };
 
 /// The state of one [`LogDir::close_logs`].
 struct Closing<'a> {
@@ -50,9 +45,7 @@ impl LogDir {
 
 impl Closing<'_> {
     fn close_together(&mut self) -> Result<(), StorageError> {
-        let device = device_of(&self.log_dir.path);
-        let takes_part = |log: &Log| !log.is_closed() && device_of(&log.directory) == device;
-        let open = self.logs.iter().map(|(log, _)| takes_part(log).then_some(())).collect();
+        let open = self.logs.iter().map(|(log, _)| (!log.is_closed()).then_some(())).collect();
         let staged = self.round(open, |log, (), unsynced| {
             let staged = log.transaction_indexes.stage(&log.directory, &entries_of(&log.segments), Stager::Owner)?;
             unsynced.extend(staged.iter().flat_map(StagedIndexes::paths).map(Path::to_owned));
@@ -96,20 +89,19 @@ impl Closing<'_> {
 
     fn sync(&self, paths: &[PathBuf]) -> Result<(), StorageError> {
         let LogDir { directory, path: root, .. } = self.log_dir;
-        let is_synced = paths.len() > FEW_FILES && directory.sync_file_system().at(root)?;
-        // Otherwise each file is synced again, which writes nothing but reports its errors.
-        if paths.is_empty() || (is_synced && fs::does_file_system_sync_report_errors()) {
+        if paths.is_empty() {
             return Ok(());
         }
-        let batch = fs::SyncBatch::new(directory).at(root)?;
         for path in paths {
-            match batch.add_path(path) {
-                // A truncation has removed a snapshot that was waiting for a flush.
-                Err(error) if error.kind() == ErrorKind::NotFound && is_snapshot(path) => {}
-                added => added.at(path)?,
-            }
-            (self.on_progress)();
+            fs::start_sync(path, self.on_progress);
         }
+        let batch = fs::SyncBatch::new(directory).at(root)?;
+        let add = |path: &PathBuf| match batch.add_path(path) {
+            // A truncation has removed a snapshot that was waiting for a flush.
+            Err(error) if error.kind() == ErrorKind::NotFound && is_snapshot(path) => Ok(()),
+            added => added.at(path),
+        };
+        fs::sync_concurrently(paths.iter(), add, self.on_progress)?;
         batch.finish().at(root)
     }
 }

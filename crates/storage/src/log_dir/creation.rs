@@ -42,16 +42,12 @@ impl LogDir {
         self.create_with(Log::create_unsynced, partition, topic_id, config).map(UnsyncedLog)
     }
 
-    /// Makes new logs of this directory durable, and returns them in the same order. With `syncfs`, it waits for all
-    /// writes to the file system: see [`fs::is_file_system_sync_cheap`].
+    /// Makes new logs of this directory durable, and returns them in the same order.
     ///
     /// After [`StorageError::TooManyFiles`], the logs can be created again. Any other error means that the log directory
     /// has failed.
     pub fn sync_created(&self, logs: Vec<UnsyncedLog>) -> Result<Vec<Log>, StorageError> {
         let logs: Vec<Log> = logs.into_iter().map(|UnsyncedLog(log)| log).collect();
-        if self.directory.sync_file_system().at(&self.path)? {
-            return Ok(logs);
-        }
         let outcome = self.sync_files_of(&logs);
         if let Err(StorageError::TooManyFiles { .. }) = outcome {
             // This needs no descriptor. The next attempt or the next start removes the rest.
@@ -63,10 +59,11 @@ impl LogDir {
     }
 
     fn sync_files_of(&self, logs: &[Log]) -> Result<(), StorageError> {
-        let batch = fs::SyncBatch::new(&self.directory).at(&self.path)?;
         for log in logs {
-            batch.add_tree(&log.directory).at(&log.directory)?;
+            fs::start_sync(&log.directory.join(partition_metadata::FILE_NAME), || {});
         }
+        let batch = fs::SyncBatch::new(&self.directory).at(&self.path)?;
+        fs::sync_concurrently(logs.iter(), |log| batch.add_tree(&log.directory).at(&log.directory), || {})?;
         batch.finish().at(&self.path)
     }
 

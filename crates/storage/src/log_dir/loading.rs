@@ -23,7 +23,6 @@ use vltava_types::{LeaderEpoch, Offset};
 use super::relocation::{self, DuplicateLog};
 use super::{Entry, FAILED_FILE, LogDir};
 use crate::error::AtPath;
-use crate::file::device_of;
 use crate::file::names::LOG_SUFFIX;
 use crate::log::LogOptions;
 use crate::log::recovery::drop_caches;
@@ -157,7 +156,7 @@ impl LogDir {
         }
         let log_dir = Arc::clone(self);
         let (mut loaded, mut failures) = task::blocking(move || {
-            log_dir.flush_loaded(&mut loaded)?;
+            Self::flush_loaded(&mut loaded)?;
             log_dir.remove_failure_marker()?;
             log_dir.record_recovery(&loaded, &failures)?;
             if loaded.is_empty() && failures.is_empty() {
@@ -178,14 +177,12 @@ impl LogDir {
         config: Arc<LogConfig>,
     ) -> Result<LoadedLog, StorageError> {
         let mut loaded = self.load_one(&failure.partition, &failure.directory, false, config)?;
-        self.flush_loaded(std::slice::from_mut(&mut loaded))?;
+        Self::flush_loaded(std::slice::from_mut(&mut loaded))?;
         Ok(loaded)
     }
 
-    /// Makes the recovered logs durable: file by file if there are few, otherwise with one sync of the file system.
-    fn flush_loaded(&self, loaded: &mut [LoadedLog]) -> Result<(), StorageError> {
-        /// The simulator's directories are small, and both ways must be tested.
-        const FEW: usize = if cfg!(vltava_sim) { 1 } else { 20 };
+    /// Makes the recovered logs durable.
+    fn flush_loaded(loaded: &mut [LoadedLog]) -> Result<(), StorageError> {
         let flushes: Vec<_> = loaded
             .iter_mut()
             .filter_map(|loaded| {
@@ -193,10 +190,9 @@ impl LogDir {
                 Some((&mut loaded.log, flush))
             })
             .collect();
-        let is_flushed = flushes.len() > FEW && self.flush_together(flushes.iter().map(|(_, flush)| flush))?;
-        let device = device_of(&self.path);
-        for (log, flush) in flushes {
-            match if is_flushed && device_of(log.directory()) == device { Ok(()) } else { flush.run() } {
+        flushes.iter().flat_map(|(_, flush)| &flush.files).for_each(|file| file.start_sync());
+        let run = |(log, flush): (&mut Log, Flush)| {
+            match flush.run() {
                 Ok(()) => {
                     log.end_flush(&flush);
                     log.close_files();
@@ -207,8 +203,9 @@ impl LogDir {
                 }
                 Err(error) => return Err(error),
             }
-        }
-        Ok(())
+            Ok(())
+        };
+        fs::sync_concurrently(flushes.into_iter(), run, || {})
     }
 
     /// Removes the failure marker. The logs have been read from the disk again and flushed.
@@ -218,18 +215,6 @@ impl LogDir {
             fs::remove_file(&path).at(&path)?;
         }
         Ok(())
-    }
-
-    /// Syncs the whole file system in place of these flushes. Returns false if the caller must run them one by one.
-    fn flush_together<'a>(&self, flushes: impl Iterator<Item = &'a Flush>) -> Result<bool, StorageError> {
-        for flush in flushes {
-            match flush.write_epochs_unflushed() {
-                Ok(()) => {}
-                Err(error) if error.is_full() => return Ok(false),
-                Err(error) => return Err(error),
-            }
-        }
-        fs::sync_file_system(&self.path).at(&self.path)
     }
 
     /// Lists the partition directories. Removes those whose creation, deletion or move was interrupted.

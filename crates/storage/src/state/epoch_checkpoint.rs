@@ -64,13 +64,12 @@ impl EpochCheckpoint {
     /// Writes the file unless a newer version has been written. Durable on return.
     #[cfg_attr(vltava_sim, track_caller)]
     pub fn write(&self, epochs: &EpochsVersion) -> Result<(), StorageError> {
-        self.write_if_newer(epochs, true)
-    }
-
-    /// Writes the file without syncing. A crash before the file system is synced may leave a malformed file, which
-    /// counts as missing.
-    pub fn write_unflushed(&self, epochs: &EpochsVersion) -> Result<(), StorageError> {
-        self.write_if_newer(epochs, false)
+        let mut written = self.written.lock();
+        if *written < epochs.version {
+            fs::write_atomically(&self.path, print(&epochs.entries).as_bytes()).at_or_full(&self.path)?;
+            *written = epochs.version;
+        }
+        Ok(())
     }
 
     /// The first step of a write whose syncs are the caller's. A late flush may still use the usual temporary name.
@@ -81,25 +80,8 @@ impl EpochCheckpoint {
     /// Puts the log's last version in place, once it is synced. Durable when the directory is.
     pub fn install(&self, staged: StagedFile, epochs: &EpochsVersion) -> Result<(), StorageError> {
         let mut written = self.written.lock();
-        // As after an unflushed write.
+        // This blocks older versions, but not a durable write of the same one, which follows if the caller cannot sync.
         staged.install().map(|()| *written = epochs.version - 1)
-    }
-
-    #[cfg_attr(vltava_sim, track_caller)]
-    fn write_if_newer(&self, epochs: &EpochsVersion, durably: bool) -> Result<(), StorageError> {
-        let mut written = self.written.lock();
-        if *written < epochs.version {
-            let contents = print(&epochs.entries);
-            let outcome = match durably {
-                true => fs::write_atomically(&self.path, contents.as_bytes()),
-                false => fs::write(&self.path, contents),
-            };
-            outcome.at_or_full(&self.path)?;
-            // An unflushed write blocks older versions, but not the durable write of the same one, which follows if the
-            // file system cannot be synced as a whole.
-            *written = if durably { epochs.version } else { epochs.version - 1 };
-        }
-        Ok(())
     }
 }
 
@@ -175,10 +157,11 @@ mod tests {
     }
 
     #[test]
-    fn an_unflushed_write_does_not_replace_the_durable_one() {
+    fn an_unsynced_installation_does_not_replace_the_durable_one() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let checkpoint = EpochCheckpoint::new(directory.path());
-        checkpoint.write_unflushed(&version(3, &[(1, 0)])).expect("written");
+        let epochs = version(3, &[(1, 0)]);
+        checkpoint.install(checkpoint.stage(&epochs).expect("written"), &epochs).expect("renamed");
         vltava_host::fs::remove_file(&checkpoint.path).expect("removed");
         checkpoint.write(&version(2, &[])).expect("skipped");
         assert!(!checkpoint.path.exists());

@@ -175,7 +175,6 @@ fn running_out_of_descriptors_leaves_no_operation_half_done() {
     assert_eq!(read_all(&log.reader(), Offset(0)), stored);
 }
 
-/// `syncfs` needs no descriptor, but its fallback opens each file.
 #[test]
 fn a_batch_of_new_logs_at_the_open_file_limit_is_not_a_disk_failure() {
     if !is_alone() {
@@ -191,9 +190,7 @@ fn a_batch_of_new_logs_at_the_open_file_limit_is_not_a_disk_failure() {
     let enough = allow(Some(0));
     let outcome = log_dir.sync_created(logs);
     allow(enough);
-    assert_eq!(outcome.is_ok(), fs::HAS_FILE_SYSTEM_SYNC);
-    if let Err(error) = outcome {
-        assert!(error.is_full() && !error.is_io(), "{error}");
-        log_dir.sync_created(vec![create(0), create(1)]).expect("synced");
-    }
+    let error = outcome.expect_err("the sync opens each file");
+    assert!(error.is_full() && !error.is_io(), "{error}");
+    log_dir.sync_created(vec![create(0), create(1)]).expect("synced");
 }

@@ -157,8 +157,7 @@ impl LogOpener {
 
     /// How many of the first missing logs to pass to [`LogOpener::open_all`] at once.
     pub fn batch_size(&self, missing: &MissingLogs, image: &ClusterImage) -> usize {
-        let new = self.count_new(missing, image);
-        if new > BATCH && (!fs::HAS_FILE_SYSTEM_SYNC || fs::is_file_system_sync_cheap()) { new } else { BATCH }
+        self.count_new(missing, image).max(BATCH)
     }
 
     /// How many of the first missing logs could share a sync.
@@ -186,9 +185,8 @@ impl LogOpener {
         self.refresh_log_counts();
         // Creating a log mostly waits for the disk, which can create several at a time.
         let opener = Arc::clone(self);
-        // Without `syncfs`, a shared sync writes no other files, so it also suits a few logs.
         let shares_sync =
-            replicas.len() > BATCH || (!fs::HAS_FILE_SYSTEM_SYNC && self.count_new(missing, image) == missing.len());
+            replicas.len() > BATCH || (fs::SyncBatch::SAVES_FLUSHES && self.count_new(missing, image) == missing.len());
         let open = move |replica: Replica| {
             let id = replica.id;
             match opener.open_or_create(replica, shares_sync) {
@@ -208,7 +206,7 @@ impl LogOpener {
         true
     }
 
-    /// Makes new logs durable with one sync for each log directory, and records each outcome.
+    /// Makes new logs durable with one batch of syncs for each log directory, and records each outcome.
     fn sync_all(&self, mut unsynced: Vec<NewLog>) {
         while let Some(log_dir) = unsynced.first().map(|new| Arc::clone(&new.log_dir)) {
             let here = unsynced.extract_if(.., |new| Arc::ptr_eq(&new.log_dir, &log_dir));

@@ -114,6 +114,7 @@ impl Files {
                 None => fs::create_dir(root.join(path)).unwrap(),
             }
         }
+        #[expect(deprecated, reason = "the simulated disk honours it")]
         fs::sync_file_system(root.parent().unwrap()).unwrap();
     }
 

@@ -214,12 +214,8 @@ fn recovery_flushes_records_from_the_page_cache() {
         let disk = mount(seed);
         let log_dir = open();
         let mut log = create(&log_dir);
-        // With a second log to recover, the whole file system is synced at once.
-        let second = PartitionName::new("orders", PartitionIndex(1));
-        let mut second = log_dir.create(&second, TopicId::from_random([1; 16]), config()).expect("created");
         (0..2).for_each(|_| append(&mut log).expect("appended"));
-        append(&mut second).expect("appended");
-        drop((log, second, log_dir));
+        drop((log, log_dir));
         let (_, loaded) = load(&disk);
         assert_eq!(loaded.log.recovery_point(), Offset(2));
         drop(loaded);
@@ -572,15 +568,19 @@ fn rewrite(log: &mut Log, kept: i64) -> Result<(), StorageError> {
 /// The producer's records are deleted, so its state exists only in a snapshot.
 #[test]
 fn a_producer_is_known_after_its_records_are_deleted() {
-    for seed in 0..DISKS {
+    for (seed, is_killed) in (0..DISKS).flat_map(|seed| [(seed, false), (seed, true)]) {
         let disk = mount(seed);
-        let log_dir = open();
+        let mut log_dir = open();
         let mut log = create(&log_dir);
         let first = BatchBuilder::new().base_offset(Offset(0)).leader_epoch(LeaderEpoch(0));
         let mut first = first.producer(ProducerId(7), ProducerEpoch(0), Sequence(0));
         first.append(TimestampMs(1000), None, Some(&[b'a'; 100]), &[]);
         log.append_as_leader(&first.build()).expect("appended");
         (0..8).for_each(|_| append(&mut log).expect("appended"));
+        if is_killed {
+            drop((log, log_dir));
+            (log_dir, LoadedLog { log, .. }) = load(&disk);
+        }
         log.flush().expect("flushed");
         log.advance_log_start_offset(Offset(4)).expect("in range");
         log_dir.checkpoint_log_start_offsets([(&name(), log.checkpoint_at(Offset(4)))]).expect("written");

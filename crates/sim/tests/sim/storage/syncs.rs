@@ -18,6 +18,8 @@ const OLDER_IS_AS_GOOD: &str = "an older checkpoint is still correct, and at wor
 
 const ANOTHER_FOLLOWS: &str = "another sync of the same directory follows before anything relies on it";
 
+const FLUSHES_DRIVE: &str = "it flushes the drive's cache on macOS, which is not simulated";
+
 const TORN_LIMITS: &str = "torn limits are ignored";
 
 const DETECTS_DAMAGE: &str = "the file only detects damage, and an older one at worst makes logs possibly incomplete";
@@ -100,7 +102,9 @@ const EXEMPTIONS: &[(&str, &str, &str)] = &[
     ("directory", "checkpoints.high_watermarks.lower(", ANOTHER_FOLLOWS),
     ("vltava-log-start-epochs.tmp", "checked_file.rs write: ", "only elections use the file"),
     ("directory", "checked_file.rs write: ", "only elections use the file"),
-    ("directory", "closing.rs sync: batch.finish()", "it flushes the drive's cache on macOS, which is not simulated"),
+    ("directory", "closing.rs sync: batch.finish()", FLUSHES_DRIVE),
+    ("directory", "sync_together: batch.finish()", FLUSHES_DRIVE),
+    ("log", "sync_files_of: ", "the segment is empty, and the first flush syncs it"),
     ("directory", "change_features: ", ANOTHER_FOLLOWS),
     ("vltava-live-journals", "live_files.rs ", DETECTS_DAMAGE),
     ("directory", "live_files.rs ", DETECTS_DAMAGE),

@@ -76,13 +76,10 @@ impl KafkaDirectory {
         }
         let identity = self.path.join(MetaProperties::FILE_NAME);
         fs::write(&identity, contents.identity.print()).at_or_full(&identity)?;
-        if !fs::sync_file_system(&self.path).at(&self.path)? {
-            let directory = fs::Directory::open(&self.path).at(&self.path)?;
-            let batch = fs::SyncBatch::new(&directory).at(&self.path)?;
-            self.own_entries()?.iter().try_for_each(|path| batch.add_tree(path).at(path))?;
-            batch.finish().at(&self.path)?;
-        }
-        Ok(())
+        let directory = fs::Directory::open(&self.path).at(&self.path)?;
+        let batch = fs::SyncBatch::new(&directory).at(&self.path)?;
+        fs::sync_concurrently(self.own_entries()?.iter(), |path| batch.add_tree(path).at(path), || {})?;
+        Ok(batch.finish().at(&self.path)?)
     }
 }
 
