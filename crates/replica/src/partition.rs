@@ -230,7 +230,7 @@ impl Partition {
         let role = Role::Follower(FollowerState::new(context.node_id, None, LeaderEpoch::NONE, offsets));
         let checkpointed_log_start = log.missing_from().unwrap_or(offsets.log_start_offset);
         let mut completeness = Completeness::default();
-        completeness.on_cleaning(disk.log_dir.cleaned_up_to(&name).unwrap_or_default());
+        completeness.on_cleaning(disk.log_dir.tombstones_removed_below(&name));
         let integrity = ReplicaIntegrity::new(disk.log_dir.last_run(&name), offsets, log.epochs());
         let state = State {
             log: Some(log),

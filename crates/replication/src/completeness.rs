@@ -21,7 +21,7 @@ pub enum Incomplete {
 }
 
 /// The compaction history that a leader checks subscriptions against. It survives leader epochs. After a restart it
-/// starts from the offset up to which the log is compacted.
+/// starts from the checkpoint of [`Completeness::tombstones_removed_below`].
 #[derive(Clone, Debug, Default)]
 pub struct Completeness {
     /// Compaction may have removed tombstones below this offset.
@@ -38,6 +38,19 @@ impl Completeness {
         for below in self.removed_below_by_follower.values_mut().chain([&mut self.tombstones_removed_below]) {
             *below = replicated_offset.max(*below);
         }
+    }
+
+    /// The records that replace a truncated tail have not been compacted.
+    pub fn on_truncated(&mut self, log_end_offset: Offset) {
+        for below in self.removed_below_by_follower.values_mut().chain([&mut self.tombstones_removed_below]) {
+            *below = log_end_offset.min(*below);
+        }
+    }
+
+    /// Compaction may have removed tombstones below this offset. A replica that has lost no records ends at or above it.
+    #[must_use]
+    pub const fn tombstones_removed_below(&self) -> Offset {
+        self.tombstones_removed_below
     }
 
     /// Checks the subscription of an out-of-sync follower. `log_start_offset` is the leader's.
@@ -113,5 +126,8 @@ mod tests {
         assert_eq!(check(&mut completeness, 3, 5), Err(Incomplete::LacksDeletions(Offset(10))));
         completeness.on_cleaning(Offset(7));
         assert_eq!(check(&mut completeness, 2, 5), Err(Incomplete::LacksDeletions(Offset(7))));
+        completeness.on_truncated(Offset(5));
+        assert_eq!(check(&mut completeness, 2, 5), Ok(()));
+        assert_eq!(check(&mut completeness, 3, 4), Err(Incomplete::LacksDeletions(Offset(5))));
     }
 }

@@ -58,6 +58,7 @@ pub(crate) const RECOVERY_POINT_CHECKPOINT: &str = "recovery-point-offset-checkp
 pub(crate) const HIGH_WATERMARK_CHECKPOINT: &str = "replication-offset-checkpoint";
 pub(crate) const LOG_START_CHECKPOINT: &str = "log-start-offset-checkpoint";
 pub(crate) const CLEANER_CHECKPOINT: &str = "cleaner-offset-checkpoint";
+const KEPT_TOMBSTONES_FILE: &str = "vltava-kept-tombstones";
 
 /// A log directory, locked against other processes as long as this value lives.
 #[derive(Debug)]
@@ -77,6 +78,8 @@ pub struct LogDir {
     log_start_offsets: Arc<OffsetCheckpoint>,
     pub(crate) start_epochs: StartEpochs,
     cleaned: Arc<OffsetCheckpoint>,
+    /// See [`LogDir::tombstones_removed_below`].
+    kept_tombstones: OffsetCheckpoint,
     incomplete_marks: OffsetCheckpoint,
     /// What the marker files said at this start. No other lock is taken under this one.
     facts: Mutex<DirectoryFacts>,
@@ -149,6 +152,7 @@ impl LogDir {
             log_start_offsets: checkpoint(LOG_START_CHECKPOINT)?,
             start_epochs: StartEpochs::open(path),
             cleaned: checkpoint(CLEANER_CHECKPOINT)?,
+            kept_tombstones: OffsetCheckpoint::open_or_discard(path.join(KEPT_TOMBSTONES_FILE))?.0,
             facts: Mutex::new(facts),
             last_run: Mutex::new(last_run),
             unreplicated_tails: markers::read_unreplicated_tails(path),

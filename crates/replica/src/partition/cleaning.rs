@@ -39,24 +39,34 @@ impl Partition {
 
     /// Starts a pass over the cleanable range, if one is due.
     pub(crate) fn begin_cleaning(&self, options: CleanerOptions, now: TimestampMs) -> Option<CleaningPass> {
-        let pass = {
-            let mut state = self.state.lock();
-            let log = self.compacted_log(&state)?;
-            let last_stable_offset = last_stable_offset(log, state.role.offsets().high_watermark);
-            let replicated_offset = match &state.role {
-                Role::Leader(leader) => leader.replicated_offset(),
-                Role::Follower(_) => self.status().replicated_offset,
-            };
-            let pass = self.range_of(&state, log, now).map(|(range, min_ratio)| {
-                range.is_due(min_ratio).then(|| {
-                    let pass = log.begin_cleaning(range, last_stable_offset, options, now);
-                    pass.keep_deletions_from(replicated_offset)
-                })
-            });
-            state.completeness.on_cleaning(replicated_offset.min(last_stable_offset));
-            pass
+        let mut state = self.state.lock();
+        let log = self.compacted_log(&state)?;
+        let (range, min_ratio) = match self.range_of(&state, log, now) {
+            Ok(found) => found,
+            Err(error) => {
+                drop(state);
+                self.on_read_error(&error);
+                return None;
+            }
         };
-        self.ok_or_report(pass).flatten()
+        if !range.is_due(min_ratio) {
+            return None;
+        }
+        let last_stable_offset = last_stable_offset(log, state.role.offsets().high_watermark);
+        let replicated_offset = match &state.role {
+            Role::Leader(leader) => leader.replicated_offset(),
+            Role::Follower(_) => self.status().replicated_offset,
+        };
+        let pass = log.begin_cleaning(range, last_stable_offset, options, now);
+        state.completeness.on_cleaning(replicated_offset.min(last_stable_offset));
+        let (kept_from, disk) = (state.completeness.tombstones_removed_below(), self.disk());
+        drop(state);
+        if let Err(error) = disk.log_dir.checkpoint_kept_tombstones(&self.name, &range, kept_from) {
+            disk.on_error(&error);
+            // The pass still runs, because it may free the space that the checkpoint needs.
+            return Some(pass.keep_deletions_from(Offset(0)));
+        }
+        Some(pass.keep_deletions_from(replicated_offset))
     }
 
     /// Records the leader's report that every replica has flushed the records below this offset.

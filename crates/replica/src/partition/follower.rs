@@ -341,6 +341,7 @@ impl Partition {
                 // The log may be shorter even if the truncation reported corruption, so update the state in either
                 // case.
                 follower.on_truncated(log.log_end_offset());
+                state.completeness.on_truncated(log.log_end_offset());
                 // The producer state was replayed, and counts every marker as unreplicated.
                 log.producers_mut().on_high_watermark(follower.high_watermark());
                 truncated.map(drop)

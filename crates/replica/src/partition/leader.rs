@@ -403,7 +403,9 @@ impl Partition {
                 let Some(log) = &state.log else { return Err(ErrorCode::KafkaStorageError) };
                 let (deleted_below, replicated_offset) = match &state.role {
                     Role::Leader(leader) if leader.leader_epoch() == leader_epoch => {
-                        (leader.deleted_below(), leader.replicated_offset())
+                        // A follower that copies this log lacks the same tombstones, and must know that as a leader.
+                        let removed_below = state.completeness.tombstones_removed_below();
+                        (leader.deleted_below(), leader.replicated_offset().max(removed_below))
                     }
                     Role::Leader(_) => return Err(ErrorCode::FencedLeaderEpoch),
                     Role::Follower(_) => return Err(ErrorCode::NotLeaderOrFollower),

@@ -13,7 +13,7 @@ use vltava_types::Offset;
 use super::LogDir;
 use crate::error::ignore_if_full;
 use crate::log::{LogOptions, RecoveryCheckpoint, RecoveryPoints};
-use crate::{CleanedUpTo, LogCheckpoint, PartitionName, StorageError};
+use crate::{CleanableRange, CleanedUpTo, LogCheckpoint, PartitionName, StorageError};
 
 impl LogDir {
     /// Syncs the index entries that recovery will trust, then writes `recovery-point-offset-checkpoint`. Other
@@ -71,6 +71,29 @@ impl LogDir {
         self.cleaned.update(valid.map(|offset| (partition.clone(), offset)))
     }
 
+    /// Compaction may have removed tombstones and transaction markers below this offset. That is all of the compacted
+    /// section, unless the passes have kept some for a replica that lags.
+    #[must_use]
+    pub fn tombstones_removed_below(&self, partition: &PartitionName) -> Offset {
+        let cleaned = self.cleaned.get(partition).unwrap_or_default();
+        self.kept_tombstones.get(partition).map_or(cleaned, |kept_from| kept_from.min(cleaned))
+    }
+
+    /// Records that neither the pass over `range` nor an earlier one removes a tombstone from `kept_from` on. Call it
+    /// before the pass. Durable on return.
+    pub fn checkpoint_kept_tombstones(
+        &self,
+        partition: &PartitionName,
+        range: &CleanableRange,
+        kept_from: Offset,
+    ) -> Result<(), StorageError> {
+        if kept_from < range.end_offset.max(range.first_dirty_offset) {
+            self.kept_tombstones.update([(partition, kept_from)])
+        } else {
+            self.kept_tombstones.remove(partition)
+        }
+    }
+
     /// Removes the partition from every checkpoint, so that its absence is not reported as a loss.
     pub fn forget(&self, partition: &PartitionName) -> Result<(), StorageError> {
         self.forget_all(&BTreeSet::from([partition.clone()]))
@@ -81,6 +104,7 @@ impl LogDir {
         self.recovery_points.remove_all(partitions)?;
         self.high_watermarks.remove_all(partitions)?;
         self.cleaned.remove_all(partitions)?;
+        ignore_if_full(self.kept_tombstones.remove_all(partitions))?;
         ignore_if_full(self.start_epochs.update(partitions.iter().map(|partition| (partition, None))))?;
         self.mark_complete(partitions)?;
         self.log_start_offsets.remove_all(partitions)

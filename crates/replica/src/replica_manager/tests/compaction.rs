@@ -131,47 +131,73 @@ async fn replicas_compact_independently_across_elections_and_restarts() {
     }
 }
 
+/// Waits for the cleaner's checkpoint, and restarts broker 1, which is the only replica that runs.
+async fn restart_compacted_leader(cluster: &mut Cluster, leader: Arc<Partition>) -> Arc<Partition> {
+    let id = leader.id();
+    until("a pass is complete", || leader.disk().log_dir.cleaned_up_to(leader.name()) > Some(Offset(1))).await;
+    drop(leader);
+    assert!(cluster.shut_down(1).await);
+    cluster.start_broker(1).await;
+    cluster.leader(id).await
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_that_was_down_does_not_resurrect_a_deleted_key() {
-    let mut cluster = Cluster::start(2, &["log.cleaner.backoff.ms=10", "log.segment.delete.delay.ms=0"]).await;
-    let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &NO_TOMBSTONE_RETENTION));
-    let leader = cluster.leader(id).await;
-    write(&leader, &record_of_deleted_key(Some(b"value"))).await;
-    cluster.kill_and_fence(2).await;
-    write(&leader, &record_of_deleted_key(None)).await;
-    for round in 0..ROUNDS {
-        write(&leader, &round_of_keys(round)).await;
+async fn a_replica_that_was_down_keeps_its_log_and_does_not_resurrect_a_deleted_key() {
+    for does_leader_restart in [false, true] {
+        let mut cluster = Cluster::start(2, &["log.cleaner.backoff.ms=10", "log.segment.delete.delay.ms=0"]).await;
+        let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &NO_TOMBSTONE_RETENTION));
+        let mut leader = cluster.leader(id).await;
+        write(&leader, &record_of_deleted_key(Some(b"value"))).await;
+        cluster.kill_and_fence(2).await;
+        write(&leader, &record_of_deleted_key(None)).await;
+        for round in 0..ROUNDS {
+            write(&leader, &round_of_keys(round)).await;
+        }
+        until("the leader is compacted", || leader.size_bytes() < 2 << 20).await;
+        if does_leader_restart {
+            leader = restart_compacted_leader(&mut cluster, leader).await;
+        }
+        cluster.start_broker(2).await;
+        cluster.until_isr(id, &[1, 2]).await;
+        let replica = cluster.replica(2, id).await;
+        until("the replica has everything", || replica.high_watermark() == leader.log_end_offset()).await;
+        assert_eq!(truncation_count(&replica), Some(0));
+        let (latest, _) = consume(&replica);
+        assert_eq!(latest.get(&b"deleted"[..]), None);
+        assert_eq!(latest.len(), usize::try_from(KEYS).expect("a few"));
     }
-    until("the leader is compacted", || leader.size_bytes() < 2 << 20).await;
-    cluster.start_broker(2).await;
-    cluster.until_isr(id, &[1, 2]).await;
-    let replica = cluster.replica(2, id).await;
-    until("the replica has everything", || replica.high_watermark() == leader.high_watermark()).await;
-    let (latest, _) = consume(&replica);
-    assert_eq!(latest.get(&b"deleted"[..]), None);
-    assert_eq!(latest.len(), usize::try_from(KEYS).expect("a few"));
 }
 
 /// This happens when a disk loses flushed data or is restored from a backup.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_reverted_to_an_old_log_does_not_resurrect_a_deleted_key() {
-    let mut cluster = Cluster::start(2, &["log.cleaner.backoff.ms=10", "log.segment.delete.delay.ms=0"]).await;
-    let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &NO_TOMBSTONE_RETENTION));
-    let leader = cluster.leader(id).await;
-    write(&leader, &record_of_deleted_key(Some(b"value"))).await;
-    let directory = directory_of(&*cluster.replica(2, id).await);
-    let files = || fs::read_dir(&directory).expect("the directory exists").map(|file| file.expect("listed").path());
-    let backup: Vec<_> = files().filter_map(|path| Some((fs::read(&path).ok()?, path))).collect();
-    delete_and_compact(&leader).await;
-    cluster.kill_and_fence(2).await;
-    files().for_each(|path| fs::remove_if_present(&path).expect("removed"));
-    backup.into_iter().for_each(|(bytes, path)| fs::write(path, bytes).expect("written"));
-    cluster.start_broker(2).await;
-    cluster.until_reset(2, id).await;
-    cluster.until_isr(id, &[1, 2]).await;
-    let replica = cluster.replica(2, id).await;
-    until("the replica has everything", || replica.high_watermark() == leader.high_watermark()).await;
-    assert_eq!(consume(&replica).0.get(&b"deleted"[..]), None);
+    for does_leader_restart in [false, true] {
+        let mut cluster = Cluster::start(2, &["log.cleaner.backoff.ms=10", "log.segment.delete.delay.ms=0"]).await;
+        let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &NO_TOMBSTONE_RETENTION));
+        let mut leader = cluster.leader(id).await;
+        write(&leader, &record_of_deleted_key(Some(b"value"))).await;
+        let directory = directory_of(&*cluster.replica(2, id).await);
+        let files = || fs::read_dir(&directory).expect("the directory exists").map(|file| file.expect("listed").path());
+        let backup: Vec<_> = files().filter_map(|path| Some((fs::read(&path).ok()?, path))).collect();
+        delete_and_compact(&leader).await;
+        cluster.kill_and_fence(2).await;
+        if does_leader_restart {
+            // These passes keep their tombstones for broker 2.
+            for round in 0..ROUNDS {
+                write(&leader, &round_of_keys(round)).await;
+            }
+            until("the leader is compacted", || leader.size_bytes() < 2 << 20).await;
+            leader = restart_compacted_leader(&mut cluster, leader).await;
+        }
+        files().for_each(|path| fs::remove_if_present(&path).expect("removed"));
+        backup.into_iter().for_each(|(bytes, path)| fs::write(path, bytes).expect("written"));
+        cluster.start_broker(2).await;
+        cluster.until_reset(2, id).await;
+        cluster.until_isr(id, &[1, 2]).await;
+        let replica = cluster.replica(2, id).await;
+        until("the replica has everything", || replica.high_watermark() == leader.log_end_offset()).await;
+        assert_eq!(consume(&replica).0.get(&b"deleted"[..]), None);
+    }
 }
 
 /// Compaction does not wait for the replica while it is unassigned. The replica may see neither change: its broker is

@@ -163,7 +163,9 @@ impl Files {
         let name = path.file_name().unwrap_or_default().to_str().unwrap();
         let has_journal_dir = self.0.contains_key(Path::new(JOURNALS));
         let kind = match name.rsplit_once('.') {
-            _ if is_set_aside(path) || ["vltava-set-aside-ages", "vltava-job-progress"].contains(&name) => {
+            _ if is_set_aside(path)
+                || ["vltava-set-aside-ages", "vltava-job-progress", "vltava-last-shutdown"].contains(&name) =>
+            {
                 return "temporary".to_owned();
             }
             Some((_, "tmp" | "deleted" | "cleaned" | "swap")) => return "temporary".to_owned(),
@@ -172,6 +174,7 @@ impl Files {
             Some((stem, extension)) if stem.starts_with('0') => extension,
             _ if name.is_empty() => WHOLE_DISK,
             _ if name == METADATA => "directory",
+            _ if name == "vltava-kept-tombstones" => "cleaner-offset-checkpoint",
             _ if name.ends_with("-offset-limits") => "offset-limits",
             _ if name.starts_with("vltava-segments-") => "segment-list",
             _ if name.starts_with("vltava-journal-") && path.starts_with(JOURNALS) => "journal-elsewhere",
