@@ -52,6 +52,9 @@ pub struct SimDisk {
 pub struct Faults {
     /// The power fails during the n-th change.
     pub power_fails_at: Option<u64>,
+    /// The process is killed during the n-th change. Nothing is lost, but the disk acts as if it had no power until
+    /// [`SimDisk::restore_power`], so that the code that still runs can change nothing.
+    pub process_ends_at: Option<u64>,
     /// The n-th data write fails after writing a random prefix of its bytes.
     pub write_fails_at: Option<u64>,
     /// The n-th sync of a file or directory fails. Later syncs succeed.
@@ -330,6 +333,10 @@ impl State {
         if is_due(&mut self.faults.power_fails_at) {
             self.lose_power();
             return Err(io_error("the power failed"));
+        }
+        if is_due(&mut self.faults.process_ends_at) {
+            self.has_power = false;
+            return Err(io_error("the process was killed"));
         }
         Ok(())
     }

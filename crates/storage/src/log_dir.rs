@@ -15,6 +15,7 @@ pub(crate) mod relocation;
 mod removal;
 mod removed_records;
 mod siblings;
+mod start_id;
 pub(crate) mod stopped;
 mod survey;
 
@@ -68,7 +69,7 @@ pub struct LogDir {
     directory: Directory,
     _lock: Lock,
     journal: Arc<Journal>,
-    /// A random id of this broker start, shared by all its directories: see [`incomplete_logs`].
+    /// A random id of this broker start, shared by all its directories: see [`start_id`].
     start_id: Uuid,
     meta_properties: Mutex<Option<MetaProperties>>,
     /// Held while the features in `meta.properties` are changed.

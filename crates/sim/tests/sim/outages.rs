@@ -2,6 +2,7 @@
 //! `VLTAVA_OUTAGE_SEEDS` sets the number of seeds.
 
 mod alarms;
+mod interrupted_starts;
 
 use std::path::PathBuf;
 use std::rc::Rc;

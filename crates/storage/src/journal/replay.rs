@@ -20,8 +20,14 @@ use crate::{OffsetCheckpoint, PartitionName, StorageError};
 
 impl Journal {
     /// Restores all journaled bytes to their segments, durably, and removes the journal. The caller must sync the log
-    /// directory before any segment changes. Returns false if any log may be missing acknowledged records.
-    pub(crate) fn replay(&self, clean_shutdown: bool, log_starts: &OffsetCheckpoint) -> Result<bool, StorageError> {
+    /// directory before any segment changes. If any log may be missing acknowledged records, calls `on_damage` before
+    /// the evidence is removed.
+    pub(crate) fn replay(
+        &self,
+        clean_shutdown: bool,
+        log_starts: &OffsetCheckpoint,
+        on_damage: impl FnOnce() -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
         let log_dir = &self.log_dir;
         let contents = JournalContents::read_with(log_dir, self.journal_dir())?;
         // Its space is for the appends that the segments lack.
@@ -38,6 +44,12 @@ impl Journal {
                 "the journal is missing or outdated; partitions without an intact replica may have lost their last records"
             );
         }
+        if !is_complete || !contents.corrupt_files.is_empty() {
+            on_damage()?;
+        }
+        for file in contents.files.iter().filter(|file| file.is_unreadable) {
+            keep_file(log_dir, &file.path)?;
+        }
         live_files::clear(log_dir)?;
         contents.files.iter().for_each(|file| volume::remove_replayed(&file.path, log_dir));
         FILE_NAMES.iter().try_for_each(|name| remove_if_present(&log_dir.join(name)))?;
@@ -47,7 +59,7 @@ impl Journal {
         } else {
             mount::forget(log_dir);
         }
-        Ok(is_complete && contents.corrupt_files.is_empty())
+        Ok(())
     }
 
     /// A crash can leave a file that has no link yet. If the setting has changed, no later start would find it.
@@ -122,9 +134,6 @@ impl Journal {
         }
         segments.sync()?;
         unreplayed.keep_as(FILE_NAMES[0])?;
-        for file in contents.files.iter().filter(|file| file.is_unreadable) {
-            keep_file(&self.log_dir, &file.path)?;
-        }
         Ok(misfits.is_empty())
     }
 

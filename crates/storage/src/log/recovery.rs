@@ -94,6 +94,15 @@ pub struct RecoveryReport {
     pub is_hole_known: bool,
 }
 
+/// What recovery reports before it repairs a log. The next recovery may find no trace of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Damage {
+    TornTail,
+    NewHole,
+}
+
+type OnDamage<'a> = &'a dyn Fn(Damage) -> Result<(), StorageError>;
+
 impl Log {
     /// Opens an existing log and recovers it as far as `options` require. The recovered log is on disk on return, or
     /// after the next flush with [`LogOptions::defer_flush`].
@@ -102,12 +111,22 @@ impl Log {
         config: Arc<LogConfig>,
         options: LogOptions,
     ) -> Result<(Self, RecoveryReport), StorageError> {
+        Self::open_observed(directory, config, options, &|_| Ok(()))
+    }
+
+    /// Like [`Log::open`], and calls `on_damage` before a repair.
+    pub(crate) fn open_observed(
+        directory: &Path,
+        config: Arc<LogConfig>,
+        options: LogOptions,
+        on_damage: OnDamage<'_>,
+    ) -> Result<(Self, RecoveryReport), StorageError> {
         if options.distrusts_cache {
             drop_caches(directory)?;
         }
         let topic_id = partition_metadata::read(directory)?.unwrap_or_default();
         segment_list::remove_other_topics(directory, topic_id, &options)?;
-        Self::recover(directory, topic_id, config, options)
+        Self::recover(directory, topic_id, config, options, on_damage)
     }
 
     /// [`Log::open`] for a directory whose segments are known to belong to one topic.
@@ -116,13 +135,17 @@ impl Log {
         topic_id: TopicId,
         config: Arc<LogConfig>,
         options: LogOptions,
+        on_damage: OnDamage<'_>,
     ) -> Result<(Self, RecoveryReport), StorageError> {
         finish_interrupted_swaps(directory)?;
         let contents = Contents::read(directory)?;
         let epoch_checkpoint = Arc::new(EpochCheckpoint::new(directory));
         let checkpointed_epochs = epoch_checkpoint.read()?;
+        let first_offset = contents.segments.first().copied().unwrap_or_default();
+        let is_hole_known = has_corruption_marker(directory, options.log_start_offset.max(first_offset))?;
         let mut recovery = Recovery {
             directory,
+            on_damage,
             interval: config.index_interval_bytes,
             clean_shutdown: options.clean_shutdown,
             progress: options.progress,
@@ -132,7 +155,7 @@ impl Log {
             epochs_are_missing: checkpointed_epochs.is_none(),
             checkpointed_epochs: checkpointed_epochs.clone().unwrap_or_default(),
             epochs: EpochCache::default(),
-            report: RecoveryReport::default(),
+            report: RecoveryReport { is_hole_known, ..RecoveryReport::default() },
             segments: Vec::new(),
             first_scanned: None,
             has_removed: false,
@@ -176,8 +199,10 @@ impl Log {
         let transaction_indexes =
             load_aborted(directory, &contents.transaction_indexes, &segments, offsets, &mut loaded)?;
         report.hole_from = report.hole_from.or(loaded.corrupt_from);
-        report.is_hole_known = has_corruption_marker(directory, log_start_offset)?;
         if report.hole_from.is_some() {
+            if !is_hole_known {
+                on_damage(Damage::NewHole)?;
+            }
             // The next start may find nothing wrong, because the indexes are rebuilt and the checkpoints will match the
             // log.
             ignore_if_full(write_corruption_marker(directory, log_end_offset))?;
@@ -340,6 +365,7 @@ impl Contents {
 /// The state of one log's recovery.
 struct Recovery<'a> {
     directory: &'a Path,
+    on_damage: OnDamage<'a>,
     interval: u32,
     clean_shutdown: bool,
     progress: LoadProgress,
@@ -397,7 +423,7 @@ impl Recovery<'_> {
                     // Corruption in flushed data. The rest of this segment is unreadable, but the later segments are
                     // kept.
                     (Some(_), Some(next)) if self.was_flushed(self.end_offset) => {
-                        self.report_hole(self.end_offset, next);
+                        self.report_hole(self.end_offset, next)?;
                         self.end_offset = next;
                     }
                     (Some(position), _) => {
@@ -425,10 +451,16 @@ impl Recovery<'_> {
 
     /// Reports that the offsets from `offset` to `end` are missing or corrupt, unless they are all below the log start
     /// offset. Deleted records may never have been flushed, and are not needed.
-    fn report_hole(&mut self, offset: Offset, end: Offset) {
-        if self.log_start_offset < end {
-            self.report.hole_from.get_or_insert(offset);
+    fn report_hole(&mut self, offset: Offset, end: Offset) -> Result<(), StorageError> {
+        if end <= self.log_start_offset || self.report.hole_from.is_some() {
+            return Ok(());
         }
+        self.report.hole_from = Some(offset);
+        if self.report.is_hole_known {
+            return Ok(());
+        }
+        (self.on_damage)(Damage::NewHole)?;
+        ignore_if_full(write_corruption_marker(self.directory, end.max(self.flushed_below)))
     }
 
     /// Whether the log ends before this segment, because a crash disconnected it from the previous one.
@@ -456,7 +488,7 @@ impl Recovery<'_> {
             Err(error) => return Err(error),
         };
         if was_flushed && !is_appended {
-            self.report_hole(self.end_offset, segment.base_offset);
+            self.report_hole(self.end_offset, segment.base_offset)?;
         }
         Ok(!was_flushed && !is_appended)
     }
@@ -521,6 +553,9 @@ impl Recovery<'_> {
 
     /// Replaces all segments with one empty segment at `base_offset`.
     fn restart_at(&mut self, base_offset: Offset) -> Result<(), StorageError> {
+        if self.segments.iter().any(|segment| segment.size() > 0) {
+            (self.on_damage)(Damage::TornTail)?;
+        }
         while let Some(segment) = self.segments.pop() {
             self.report.bytes_cut += segment.size();
             remove_segment_files(self.directory, segment.base_offset)?;

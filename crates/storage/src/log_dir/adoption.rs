@@ -60,8 +60,8 @@ impl LogDir {
             segment_list::keep_all_segments(&path)?;
         }
         // The files that name a topic stay as they are until the log is accepted.
-        let mut loaded =
-            self.load_with(partition, false, |options| Log::recover(&path, TopicId::ZERO, config, options))?;
+        let mut loaded = self
+            .load_with(partition, false, |options| Log::recover(&path, TopicId::ZERO, config, options, &|_| Ok(())))?;
         loaded.log.flush()?;
         if let Some(latest) = loaded.log.epochs().latest().filter(|latest| latest.epoch > leader_epoch) {
             let reason = format!("the log has leader epoch {}, but the partition only {leader_epoch}", latest.epoch);

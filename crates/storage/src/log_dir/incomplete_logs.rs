@@ -11,23 +11,21 @@
 //!   It is removed before any replica acknowledges from the page cache, and is not written again until the next start.
 //! - The **marks** (`vltava-doubtful-replicas`) list the possibly incomplete logs. A mark is removed when its replica
 //!   is in sync again. If the file is lost or malformed, every log counts as marked.
-//! - The **start id** (`vltava-last-start`) identifies the last broker start that loaded the directory. If a broker's
-//!   directories hold different ids, some of them were missing at a start. Their partitions may have continued in
-//!   another directory, which leaves no trace in the stale logs. The ids do not say which directory was missing, so
-//!   every log is marked.
+//! - The [**start id**](super::start_id) shows that a directory was missing at a start.
 //!
 //! # Loading
 //!
-//! 1. Remove the flushed marker, durably. The clean-shutdown marker is already gone.
-//! 2. Replay the journal, recover the logs and flush them.
-//! 3. Mark every log that is possibly incomplete by its verdict, could not be opened, or was not found.
-//! 4. Write the flushed marker.
+//! A start may be interrupted at any step, and the next one must reach the same verdicts. Loading therefore records each
+//! finding durably before the repair that hides it:
 //!
-//! A crash after step 1 and before step 4 leaves no marker, so the next start marks every log. That covers a truncation
-//! in step 2 that step 3 did not get to record. After step 4 the marks are on disk.
+//! | finding | record | repair |
+//! |---|---|---|
+//! | A torn tail or a new hole | The log is marked. | Recovery truncates the log, or rebuilds its indexes. |
+//! | A damaged journal or checkpoint | The flushed marker is removed. | The journal is removed, or the checkpoint rewritten. |
+//! | Lost marks, or a stale directory | The same. | The marks and the start id are written. |
 //!
-//! If the start ids differ, the new id is written after step 3, so a crash cannot erase the difference before the logs
-//! are marked. Otherwise it is written in step 1.
+//! The last step marks every log that is possibly incomplete by its verdict, could not be opened, or was not found. Only
+//! then is a missing flushed marker written.
 //!
 //! If the disk is too full to write a mark, the marks and the flushed marker are both removed. That needs no free
 //! space, and makes this run and the next start treat every log as possibly incomplete.
@@ -40,9 +38,10 @@ use vltava_host::task::block_in_place;
 use vltava_replication::integrity::{History, LastRun};
 use vltava_types::Offset;
 
-use super::markers::{FLUSHED_MARKER_FILE, REPLACED_METADATA_FILE, START_ID_FILE, exists, mark_metadata_replaced};
+use super::markers::{FLUSHED_MARKER_FILE, REPLACED_METADATA_FILE, RUN_MARKER_FILES, exists, mark_metadata_replaced};
 use super::{Entry, LoadFailure, LoadedLog, LogDir};
 use crate::error::AtPath;
+use crate::log::recovery::Damage;
 use crate::{PartitionName, StorageError};
 
 /// The marks have the format of an offset checkpoint. The "offset" of a partition is the kind of its mark:
@@ -171,12 +170,6 @@ impl LogDir {
         Ok(())
     }
 
-    /// The id of the last broker start that loaded this directory. `None` if there was none, or if its release wrote no
-    /// id.
-    pub(crate) fn last_start_id(&self) -> Option<Vec<u8>> {
-        fs::read(self.path.join(START_ID_FILE)).ok()
-    }
-
     /// Makes [`LogDir::load`] mark every log, because the broker's directories hold different start ids. With
     /// `may_lack_deletions`, the logs are marked as reset: a directory that is still missing may hold a newer copy,
     /// with tombstones that the copy here has missed.
@@ -186,24 +179,57 @@ impl LogDir {
         facts.lacks_marks |= may_lack_deletions;
     }
 
-    /// Step 1 of loading. Removes the flushed marker and notes whether it existed. The removal is durable on return,
-    /// so after a crash during loading the next start marks every log.
-    pub(super) fn take_flushed_marker(&self) -> Result<(), StorageError> {
+    /// The first step of loading: records what is known about the whole directory, and repairs its checkpoints.
+    pub(super) fn begin_loading(&self) -> Result<(), StorageError> {
+        // An interrupted start may have left its records in the page cache.
+        self.sync()?;
         let has_flushed_marker = exists(&self.path, FLUSHED_MARKER_FILE);
         self.facts.lock().has_flushed_marker = has_flushed_marker;
-        if has_flushed_marker {
-            remove_marker_durably(self)?;
-        }
+        *self.has_flushed_marker.lock() = has_flushed_marker;
+        self.repair_checkpoints()?;
         let facts = self.facts();
-        if !facts.may_be_stale && !facts.lacks_marks {
-            // Written now, so that a power loss during loading does not make this directory look as if it had missed a
-            // start.
-            self.write_start_id()?;
-        }
-        Ok(())
+        if facts.may_be_stale || facts.lacks_marks { self.remove_flushed_marker() } else { self.write_start_id() }
     }
 
-    /// Steps 3 and 4 of loading: writes the marks, then the flushed marker.
+    pub(super) fn repair_checkpoints(&self) -> Result<(), StorageError> {
+        if self.facts().has_damaged_checkpoint {
+            self.distrust_last_run()?;
+        }
+        [&self.log_start_offsets, &self.high_watermarks, &self.cleaned].iter().try_for_each(|it| it.renew_limits())
+    }
+
+    /// Until loading completes, any later start counts the last run as a crash with unflushed writes. Durable on return.
+    pub(super) fn distrust_last_run(&self) -> Result<(), StorageError> {
+        *self.has_flushed_marker.lock() = false;
+        for marker in RUN_MARKER_FILES.map(|name| self.path.join(name)) {
+            fs::remove_if_present(&marker).at(&marker)?;
+        }
+        self.sync()
+    }
+
+    /// Call it before the journal is removed. A clean shutdown has synced all segments, and needs no journal.
+    pub(super) fn record_damaged_journal(&self) -> Result<(), StorageError> {
+        self.facts.lock().has_damaged_journal = true;
+        if self.facts().is_clean_shutdown { Ok(()) } else { self.remove_flushed_marker() }
+    }
+
+    /// Call it before recovery repairs the log. Durable on return.
+    pub(super) fn record_damage(&self, partition: &PartitionName, damage: Damage) -> Result<(), StorageError> {
+        if damage == Damage::NewHole {
+            self.forget_clean_shutdown()?;
+            self.sync()?;
+        }
+        // Without the marker the next start marks every log, and a marks file must not replace a lost one yet.
+        if !*self.has_flushed_marker.lock() || self.incomplete_marks.get(partition).is_some() {
+            return Ok(());
+        }
+        match self.incomplete_marks.update([(partition, Offset(0))]) {
+            Err(error) if error.is_full() => self.remove_flushed_marker(),
+            marked => marked,
+        }
+    }
+
+    /// The last step of loading: writes the marks, then the flushed marker.
     pub(super) fn record_recovery(&self, loaded: &[LoadedLog], failures: &[LoadFailure]) -> Result<(), StorageError> {
         let suspect = loaded.iter().filter(|log| log.verdict().possibly_incomplete.is_some());
         let suspect = suspect.map(|log| log.partition.clone());
@@ -216,10 +242,7 @@ impl LogDir {
             (partition, previous_kind.max(min_kind))
         };
         let marks: Vec<_> = suspect.chain(missing).map(mark).collect();
-        let written = self.incomplete_marks.write(marks.clone()).and_then(|()| {
-            let path = self.path.join(FLUSHED_MARKER_FILE);
-            fs::write_atomically(&path, b"").at_or_full(&path)
-        });
+        let written = self.incomplete_marks.write(marks.clone()).and_then(|()| self.write_flushed_marker());
         match written {
             Ok(()) => {
                 self.facts.lock().lacks_marks = false;
@@ -234,20 +257,13 @@ impl LogDir {
         self.write_start_id()
     }
 
-    /// Writes the id of this start. If the disk is full, removes the old id instead: a directory that is missing now
-    /// holds that id too, and the two must not match when it returns.
-    fn write_start_id(&self) -> Result<(), StorageError> {
-        let (path, start_id) = (self.path.join(START_ID_FILE), self.start_id.to_string());
-        if self.last_start_id().as_deref() == Some(start_id.as_bytes()) {
+    /// Durable on return.
+    pub(super) fn write_flushed_marker(&self) -> Result<(), StorageError> {
+        if exists(&self.path, FLUSHED_MARKER_FILE) {
             return Ok(());
         }
-        match fs::write_atomically(&path, start_id.as_bytes()).at_or_full(&path) {
-            Err(error) if error.is_full() => {
-                fs::remove_if_present(&path).at(&path)?;
-                self.sync()
-            }
-            written => written,
-        }
+        let path = self.path.join(FLUSHED_MARKER_FILE);
+        fs::write_atomically(&path, b"").at_or_full(&path)
     }
 }
 

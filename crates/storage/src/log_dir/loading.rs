@@ -2,8 +2,8 @@
 //!
 //! The order of the steps matters:
 //!
-//! 1. Remove the flushed marker, so that a crash during loading leaves every log possibly incomplete (see
-//!    [`super::incomplete_logs`]).
+//! 1. Repair the checkpoints. This step and the later ones record any damage before they repair it, so that an
+//!    interruption changes no verdict (see [`super::incomplete_logs`]).
 //! 2. Replay the journal. Some acknowledged records exist only there, and recovery would take their absence for the end
 //!    of the log.
 //! 3. Sync the directory. This makes the removal of the journal durable before recovery changes a segment.
@@ -92,12 +92,8 @@ impl LogDir {
         self.facts.lock().is_clean_shutdown = clean_shutdown;
         let log_dir = Arc::clone(self);
         let found = task::blocking(move || {
-            for checkpoint in [&log_dir.log_start_offsets, &log_dir.high_watermarks, &log_dir.cleaned] {
-                checkpoint.renew_limits()?;
-            }
-            log_dir.take_flushed_marker()?;
-            let is_journal_intact = log_dir.journal.replay(clean_shutdown, &log_dir.log_start_offsets)?;
-            log_dir.facts.lock().has_damaged_journal = !is_journal_intact;
+            log_dir.begin_loading()?;
+            log_dir.journal.replay(clean_shutdown, &log_dir.log_start_offsets, || log_dir.record_damaged_journal())?;
             log_dir.exclude_older_releases(log_dir.journal.journal_dir().is_some())?;
             // This syncs the directory, and with it the removal of the journal.
             log_dir.find_partitions()
@@ -273,7 +269,8 @@ impl LogDir {
         clean_shutdown: bool,
         config: Arc<LogConfig>,
     ) -> Result<LoadedLog, StorageError> {
-        self.load_with(partition, clean_shutdown, |options| Log::open(directory, config, options))
+        let on_damage = |damage| self.record_damage(partition, damage);
+        self.load_with(partition, clean_shutdown, |options| Log::open_observed(directory, config, options, &on_damage))
     }
 
     pub(super) fn load_with(

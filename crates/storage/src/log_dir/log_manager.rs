@@ -9,6 +9,7 @@ use vltava_host::log::{error, warn};
 use vltava_host::{random, task};
 use vltava_types::{DirectoryId, Uuid};
 
+use super::start_id::LastStart;
 use crate::{LoadProgress, LogDir, StorageError};
 
 /// The entries of `log.dirs`. A directory that fails goes offline, and the others keep working.
@@ -16,6 +17,7 @@ use crate::{LoadProgress, LogDir, StorageError};
 pub struct LogManager {
     /// The online directories, in the order of the configuration.
     online: Mutex<Vec<Arc<LogDir>>>,
+    last_start: LastStart,
 }
 
 impl LogManager {
@@ -37,11 +39,9 @@ impl LogManager {
                 Err(error) => failed.push((path.clone(), error)),
             }
         }
-        // Different start ids mean that a directory was missing at an earlier start. A new directory does not count.
-        let known = online.iter().filter(|log_dir| log_dir.meta_properties().is_some());
-        let last_start_ids: BTreeSet<_> = known.map(|log_dir| log_dir.last_start_id()).collect();
-        let was_any_missing = last_start_ids.len() > 1;
-        let manager = Self { online: Mutex::new(online) };
+        let last_start = LastStart::of(&online);
+        let was_any_missing = matches!(last_start, LastStart::MissedByAny);
+        let manager = Self { online: Mutex::new(online), last_start };
         if was_any_missing {
             warn!(
                 "a log directory was missing at an earlier start; all logs are possibly incomplete until they are in sync"
@@ -50,6 +50,19 @@ impl LogManager {
             manager.online().iter().for_each(|log_dir| log_dir.assume_logs_are_stale(is_any_missing));
         }
         (manager, failed)
+    }
+
+    /// The steps that must precede every [`LogDir::load`]. That call reports a failed disk.
+    pub async fn prepare_loading(&self) {
+        let log_dirs = self.online();
+        if let LastStart::Shared(Some(last)) = &self.last_start
+            && log_dirs.len() > 1
+        {
+            let last = last.clone();
+            // After an error, an interruption of this start makes the logs possibly incomplete.
+            task::blocking(move || log_dirs.iter().for_each(|log_dir| drop(log_dir.stage_start_id(&last)))).await;
+        }
+        self.replay_moved_logs().await;
     }
 
     /// Replays the journal entries of logs that were moved to another directory after a crash. Call it before any
@@ -61,8 +74,11 @@ impl LogManager {
         }
         task::blocking(move || {
             let paths: Vec<_> = log_dirs.iter().map(|log_dir| log_dir.path()).collect();
-            // The evidence that a log is complete has stayed in its former directory.
-            let on_found = |index: usize| log_dirs[index].assume_logs_are_stale(false);
+            // The evidence that a log is complete has stayed in its former directory, whose loading removes it.
+            let on_found = |index: usize| {
+                log_dirs[index].assume_logs_are_stale(false);
+                drop(log_dirs[index].distrust_last_run());
+            };
             for log_dir in &log_dirs {
                 if let Err(error) = log_dir.journal().replay_into(&paths, on_found) {
                     error!(

@@ -3,6 +3,7 @@
 //! | marker | if present | if absent | if malformed |
 //! |---|---|---|---|
 //! | clean shutdown | The logs need no recovery. | The last run crashed. | As if absent. |
+//! | last shutdown | The last run shut down cleanly, and only interrupted starts followed. | The marker above decides. | As if absent. |
 //! | flushed | Every acknowledged record is on disk. | A crash leaves every log possibly incomplete. | – |
 //! | failure | The page cache is bypassed, and the shutdown was unclean. | No write has failed. | – |
 //! | marks | These logs are possibly incomplete. | All are, and count as reset unless the directory is new. | As if absent. |
@@ -23,11 +24,15 @@ use vltava_replication::integrity::DirectoryFacts;
 use vltava_types::{BrokerEpoch, Offset};
 
 use super::LogDir;
-use crate::error::AtPath;
+use crate::error::{AtPath, ignore_if_full};
 use crate::{OffsetCheckpoint, PartitionName, StorageError};
 
 pub(crate) const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";
+/// The broker epoch of a clean shutdown, from the removal of its marker until the broker has registered again.
+const LAST_SHUTDOWN_FILE: &str = "vltava-last-shutdown";
 pub(super) const FLUSHED_MARKER_FILE: &str = "vltava-flushed";
+/// The markers that speak for the last run's records.
+pub(super) const RUN_MARKER_FILES: [&str; 3] = [CLEAN_SHUTDOWN_FILE, LAST_SHUTDOWN_FILE, FLUSHED_MARKER_FILE];
 /// Exists from an I/O error until a start has reread the directory from the disk. It need not be durable, because it only
 /// warns against the page cache, which a reboot clears too.
 pub(crate) const FAILED_FILE: &str = "vltava-failed";
@@ -44,23 +49,47 @@ impl LogDir {
         *self.facts.lock()
     }
 
-    /// Removes the clean-shutdown marker, and returns the last run's broker epoch if it shut down cleanly. The removal
-    /// is durable on return, so that a crash during loading counts as unclean (KAFKA-10471). Call it once, before
-    /// [`LogDir::load`].
+    /// Removes the clean-shutdown marker, and returns the last run's broker epoch if the logs need no recovery. The
+    /// removal is durable on return, so that the logs are recovered after a crash during loading (KAFKA-10471). Call it
+    /// once, before [`LogDir::load`].
     pub fn take_clean_shutdown_marker(&self) -> Result<Option<BrokerEpoch>, StorageError> {
+        let was_left_open = crate::journal::was_left_open(&self.path)?;
+        let is_accepted = !was_left_open && self.facts().accepts_clean_shutdown();
+        if !is_accepted {
+            self.forget_clean_shutdown()?;
+        }
         let path = self.path.join(CLEAN_SHUTDOWN_FILE);
         let contents = match fs::read(&path) {
             Ok(contents) => contents,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error).at(&path),
         };
+        if was_left_open {
+            tracing::warn!(path = %path.display(), "ignoring the clean-shutdown marker of an earlier run");
+        }
+        let epoch = parse_clean_shutdown_marker(&contents).filter(|_| is_accepted);
+        if let Some(epoch) = epoch {
+            // What else the marker proves still holds if this start is interrupted.
+            ignore_if_full(self.write_flushed_marker())?;
+            ignore_if_full(write_epoch(&self.path.join(LAST_SHUTDOWN_FILE), epoch))?;
+        }
         fs::remove_file(&path).at(&path)?;
         fs::sync_dir(&self.path).at(&self.path)?;
-        if crate::journal::was_left_open(&self.path)? {
-            tracing::warn!(path = %path.display(), "ignoring the clean-shutdown marker of an earlier run");
-            return Ok(None);
-        }
-        Ok(parse_clean_shutdown_marker(&contents).filter(|_| self.facts().accepts_clean_shutdown()))
+        Ok(epoch)
+    }
+
+    /// The broker epoch of the last run if it shut down cleanly, even if interrupted starts have taken its marker since.
+    /// Call it after [`LogDir::take_clean_shutdown_marker`].
+    #[must_use]
+    pub fn last_clean_shutdown(&self) -> Option<BrokerEpoch> {
+        // An older release runs without removing the file.
+        read_epoch(&self.path.join(LAST_SHUTDOWN_FILE)).filter(|epoch| *epoch == self.last_broker_epoch())
+    }
+
+    /// Ends [`LogDir::last_clean_shutdown`]. Durable with the next sync of the directory.
+    pub(super) fn forget_clean_shutdown(&self) -> Result<(), StorageError> {
+        let path = self.path.join(LAST_SHUTDOWN_FILE);
+        fs::remove_if_present(&path).at(&path)
     }
 
     /// Marks a clean shutdown, after syncing the journaled segments and removing the journal. The next start then skips
@@ -108,12 +137,12 @@ impl LogDir {
     /// The broker epoch of the last run that used the directory. [`BrokerEpoch::NONE`] if the file is missing or malformed.
     #[must_use]
     pub fn last_broker_epoch(&self) -> BrokerEpoch {
-        let text = fs::read_to_string(self.path.join(LAST_EPOCH_FILE)).unwrap_or_default();
-        text.trim().parse().map_or(BrokerEpoch::NONE, BrokerEpoch)
+        read_epoch(&self.path.join(LAST_EPOCH_FILE)).unwrap_or(BrokerEpoch::NONE)
     }
 
     /// Durable on return.
     pub fn write_last_broker_epoch(&self, epoch: BrokerEpoch) -> Result<(), StorageError> {
+        self.forget_clean_shutdown()?;
         write_last_broker_epoch(&self.path, epoch)
     }
 }
@@ -124,8 +153,15 @@ pub(super) fn read_unreplicated_tails(log_dir: &Path) -> Option<OffsetCheckpoint
 }
 
 pub(crate) fn write_last_broker_epoch(log_dir: &Path, epoch: BrokerEpoch) -> Result<(), StorageError> {
-    let path = log_dir.join(LAST_EPOCH_FILE);
-    fs::write_atomically(&path, format!("{epoch}\n").as_bytes()).at_or_full(&path)
+    write_epoch(&log_dir.join(LAST_EPOCH_FILE), epoch)
+}
+
+fn write_epoch(path: &Path, epoch: BrokerEpoch) -> Result<(), StorageError> {
+    fs::write_atomically(path, format!("{epoch}\n").as_bytes()).at_or_full(path)
+}
+
+fn read_epoch(path: &Path) -> Option<BrokerEpoch> {
+    fs::read_to_string(path).ok()?.trim().parse().ok().map(BrokerEpoch)
 }
 
 pub(crate) fn mark_metadata_replaced(directory: &Path) -> Result<(), StorageError> {

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use vltava_host::fs;
 use vltava_types::{LeaderEpoch, TopicId};
 
-use super::markers::{FLUSHED_MARKER_FILE, mark_metadata_replaced};
-use super::{CLEAN_SHUTDOWN_FILE, Entry, read_meta_properties};
+use super::markers::{RUN_MARKER_FILES, mark_metadata_replaced};
+use super::{Entry, read_meta_properties};
 use crate::error::{AtPath, none_if_corrupt};
 use crate::file::lock::Lock;
 use crate::state::epoch_checkpoint::EpochCheckpoint;
@@ -64,7 +64,7 @@ impl StoppedDirectory {
         if !self.logs().is_ok_and(|logs| logs.is_empty()) {
             mark_metadata_replaced(&self.path)?;
         }
-        for marker in [CLEAN_SHUTDOWN_FILE, FLUSHED_MARKER_FILE].map(|name| self.path.join(name)) {
+        for marker in RUN_MARKER_FILES.map(|name| self.path.join(name)) {
             fs::remove_if_present(&marker).at(&marker)?;
         }
         fs::sync_dir(&self.path).at(&self.path)

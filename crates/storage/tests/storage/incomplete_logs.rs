@@ -83,25 +83,6 @@ async fn crash_without_the_flushed_marker_marks_every_log() {
     }
 }
 
-/// Otherwise a crash during loading could hide a truncation that was not recorded yet.
-#[tokio::test]
-async fn loading_removes_the_flushed_marker_first() {
-    let directory = directory().await;
-    let log_dir = Arc::new(LogDir::open(directory.path()).expect("opened"));
-    drop(log_dir);
-    let marker = directory.path().join("vltava-flushed");
-    assert!(fs::metadata(&marker).is_ok());
-    let log_dir = Arc::new(LogDir::open(directory.path()).expect("opened"));
-    let was_there = Arc::new(std::sync::atomic::AtomicBool::new(false));
-    let seen = Arc::clone(&was_there);
-    let config = move |_: &PartitionName| {
-        seen.fetch_or(fs::metadata(&marker).is_ok(), std::sync::atomic::Ordering::AcqRel);
-        Arc::new(config())
-    };
-    log_dir.load(2, false, config).await.expect("readable");
-    assert!(!was_there.load(std::sync::atomic::Ordering::Acquire));
-}
-
 /// The marks file is missing, then malformed.
 #[tokio::test]
 async fn lost_marks_make_every_log_possibly_incomplete() {
@@ -197,6 +178,7 @@ async fn high_watermarks_are_unknown_only_if_their_checkpoint_was_lost() {
 async fn open_all(paths: &[PathBuf]) -> LogManager {
     let (logs, failed) = LogManager::open(paths);
     assert!(failed.is_empty(), "{failed:?}");
+    logs.prepare_loading().await;
     for log_dir in logs.online() {
         if log_dir.meta_properties().is_none() {
             let directory_id = DirectoryId::from_random(vltava_host::random::bytes());
@@ -268,30 +250,6 @@ async fn adding_a_directory_marks_no_log() {
     drop(logs);
     let logs = open_all(&paths).await;
     assert!(!logs.online()[0].is_possibly_incomplete(&name));
-}
-
-/// One directory finishes loading, and the other does not.
-#[tokio::test]
-async fn interrupted_start_marks_only_the_directories_that_were_not_loaded() {
-    let home = tempfile::tempdir().expect("a temporary directory");
-    let paths = ["a", "b"].map(|name| home.path().join(name));
-    let [first, second] = names();
-    let logs = open_all(&paths).await;
-    create(&logs.online()[0], &first);
-    create(&logs.online()[1], &second);
-    drop(logs);
-    // Recovery removes `.tmp` files, and fails on a directory of that name.
-    let obstacle = paths[1].join("t-1/partition.metadata.tmp");
-    fs::create_dir(&obstacle).expect("created");
-    let (logs, _) = LogManager::open(&paths);
-    for (log_dir, is_loaded) in logs.online().iter().zip([true, false]) {
-        assert_eq!(log_dir.load(2, false, |_| Arc::new(config())).await.is_ok(), is_loaded);
-    }
-    drop(logs);
-    fs::remove_dir(&obstacle).expect("removed");
-    let logs = open_all(&paths).await;
-    assert!(!logs.online()[0].is_possibly_incomplete(&first));
-    assert!(logs.online()[1].is_possibly_incomplete(&second), "recovery may have truncated it");
 }
 
 #[tokio::test]

@@ -1,9 +1,8 @@
 //! Loads and recovers the logs of all directories at start-up, and decides whether the last shutdown was clean.
 //!
-//! A directory's clean-shutdown marker is removed before its logs are loaded, so a crash from then on leaves none. The
-//! shutdown counts as clean only if all directories have a marker with the same broker epoch and recovery finds no new
-//! loss. Otherwise the broker registers without a previous epoch, and the controller no longer assumes that its
-//! replicas hold every committed record (KIP-966).
+//! The shutdown counts as clean only if all directories have recorded it with the same broker epoch and recovery finds no
+//! new loss. Otherwise the broker registers without a previous epoch, and the controller no longer assumes that its
+//! replicas hold every committed record (KIP-966). A start that is interrupted before it registers does not change that.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -48,7 +47,7 @@ pub(crate) async fn load_all(broker: &Arc<LocalBroker>, logs: &LogManager) -> Re
         let (broker, loading) = (Arc::clone(broker), Arc::clone(&log_dir));
         (log_dir, task::spawn(async move { load_directory(broker, &loading).await }))
     };
-    logs.replay_moved_logs().await;
+    logs.prepare_loading().await;
     // The directories load concurrently, and their results are merged in the configured order.
     let loads: Vec<_> = logs.online().into_iter().map(load).collect();
     for (log_dir, load) in loads {
@@ -84,6 +83,8 @@ pub(crate) async fn load_all(broker: &Arc<LocalBroker>, logs: &LogManager) -> Re
                 );
                 epochs.insert(BrokerEpoch::NONE);
                 log_dir.mark_failed();
+                // Its partitions may continue in another directory. If this fails too, its last epoch shows its age.
+                drop(log_dir.remove_flushed_marker());
                 logs.take_offline(&log_dir);
                 loaded.offline.insert(log_dir.directory_id());
                 last_error = Some(error);
@@ -113,12 +114,13 @@ fn last_broker_epoch(found: &FoundLogs) -> BrokerEpoch {
     epochs.first().copied().filter(|_| is_intact).unwrap_or(BrokerEpoch::NONE)
 }
 
-/// Returns the epoch of the clean-shutdown marker, the logs that opened, and those that did not.
+/// Returns the epoch of a clean shutdown, the logs that opened, and those that did not.
 async fn load_directory(
     broker: Arc<LocalBroker>,
     log_dir: &Arc<LogDir>,
 ) -> Result<(BrokerEpoch, Vec<LoadedLog>, Vec<LoadFailure>), StorageError> {
     let marker = log_dir.take_clean_shutdown_marker()?;
+    let epoch = marker.or_else(|| log_dir.last_clean_shutdown()).unwrap_or(BrokerEpoch::NONE);
     let image = broker.committed_image();
     let threads = broker.config.storage.recovery_threads_per_data_dir;
     // A topic that this image does not have yet gets its own settings when a later image claims the log.
@@ -127,7 +129,7 @@ async fn load_directory(
         Arc::clone(&broker.partition_config(&image, topic_id).log)
     };
     let (found, failures) = log_dir.load(threads, marker.is_some(), log_config).await?;
-    Ok((marker.unwrap_or(BrokerEpoch::NONE), found, failures))
+    Ok((epoch, found, failures))
 }
 
 /// Logs any loss that recovery found. Returns whether the loss makes the last shutdown count as unclean.

@@ -62,9 +62,9 @@ impl Recovery<'_> {
         };
         if let Some(epoch) = self.epochs.epoch_of(header.base_offset).filter(|it| *it != header.partition_leader_epoch)
         {
-            segment.write_leader_epoch(position, epoch)?;
+            self.report_hole(header.base_offset, header.next_offset())?;
+            self.segments[index].write_leader_epoch(position, epoch)?;
             self.first_scanned = Some(self.first_scanned.map_or(index, |first| first.min(index)));
-            self.report_hole(header.base_offset, header.next_offset());
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use vltava_protocol::batch::{BatchHeader, HEADER_SIZE};
 use vltava_types::Offset;
 
-use super::{Recovery, remove_segment_files};
+use super::{Damage, Recovery, remove_segment_files};
 use crate::error::none_if_corrupt;
 use crate::segment::Segment;
 use crate::segment::scan::Scan;
@@ -32,6 +32,9 @@ impl Recovery<'_> {
     /// Ends the log: truncates the `torn` segment at a position, and removes the segments after it. The removal need
     /// not be durable: if a crash brings one back, it does not continue the log, and the next recovery removes it again.
     pub(super) fn cut(&mut self, torn: Option<(&Segment, u64)>, unreachable: &[Segment]) -> Result<(), StorageError> {
+        if torn.is_some() || unreachable.iter().any(|segment| segment.size() > 0) {
+            (self.on_damage)(Damage::TornTail)?;
+        }
         self.set_aside(torn, unreachable, SetAsideReason::Unreadable)?;
         self.report.bytes_cut += unreachable.iter().map(Segment::size).sum::<u64>();
         let Some((segment, position)) = torn else { return Ok(()) };

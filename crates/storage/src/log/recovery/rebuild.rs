@@ -69,7 +69,7 @@ impl Recovery<'_> {
             } else if self.was_flushed(end_offset)
                 && segment.header_after(&batch, size)?.is_some_and(|after| header.next_offset() <= after.base_offset)
             {
-                self.report_hole(end_offset, header.next_offset());
+                self.report_hole(end_offset, header.next_offset())?;
                 // An epoch may begin with the corrupt batch. Without this, it would seem to begin with the next batch.
                 self.adopt_checkpointed_epochs_below(header.next_offset());
             } else {

@@ -45,7 +45,8 @@ pub(super) fn load_aborted(
             segment.aborted.write().push(entry);
         }
     }
-    if is_rebuilt {
+    // Until the corruption is recorded, the next start must find it by the same replay.
+    if is_rebuilt && loaded.corrupt_from.is_none() {
         ignore_if_full(files.write(directory, &entries_of(segments)))?;
     }
     Ok(files)
