@@ -54,12 +54,12 @@ pub const ALL: &[fn()] = &[
     completeness::replacing_a_lost_log_keeps_other_losses_detectable,
     completeness::a_power_loss_without_the_flushed_marker_leaves_logs_possibly_incomplete,
     completeness::a_truncated_log_stays_possibly_incomplete_across_restarts,
-    interrupted_starts::a_power_loss_during_a_start_changes_no_verdict,
     journaling::a_commit_survives_a_loss_of_power_during_its_replay,
     journaling::a_commit_survives_a_checkpoint_and_a_clean_shutdown,
     journaling::a_truncated_commit_is_not_replayed,
     journaling::a_log_whose_deletion_is_interrupted_is_complete_or_gone,
     journaling::a_log_of_a_batch_keeps_its_topic_id_even_if_the_process_ends_before_the_sync,
+    interrupted_starts::a_power_loss_during_a_start_changes_no_verdict,
 ];
 
 thread_local! {

@@ -20,6 +20,8 @@ const ANOTHER_FOLLOWS: &str = "another sync of the same directory follows before
 
 const FLUSHES_DRIVE: &str = "it flushes the drive's cache on macOS, which is not simulated";
 
+const DURING_NEXT_SYNC: &str = "it matters only if the power fails during the next directory sync";
+
 const TORN_LIMITS: &str = "torn limits are ignored";
 
 const DETECTS_DAMAGE: &str = "the file only detects damage, and an older one at worst makes logs possibly incomplete";
@@ -79,12 +81,22 @@ const EXEMPTIONS: &[(&str, &str, &str)] = &[
     ),
     ("directory", "mark_complete: ", "an older file only lists a complete log as possibly incomplete"),
     ("vltava-doubtful-replicas.tmp", "mark_complete: ", "a torn file makes all logs possibly incomplete"),
-    ("directory", "record_recovery: let written", "it matters only if the power fails during the next directory sync"),
+    ("directory", "record_recovery: let written", DURING_NEXT_SYNC),
     ("vltava-doubtful-replicas.tmp", "record_recovery: let written", "a torn file makes all logs possibly incomplete"),
-    ("vltava-flushed.tmp", "record_recovery: ", "the file is empty"),
-    ("directory", "record_recovery: fs::write_atomically(", "without the marker, all logs are possibly incomplete"),
-    ("vltava-last-start.tmp", "write_start_id: ", "a torn file matches no other directory's"),
-    ("directory", "write_start_id: ", "it matters only if the power fails during the next directory sync"),
+    ("vltava-flushed.tmp", "write_flushed_marker: ", "the file is empty"),
+    ("directory", "write_flushed_marker: ", "without the marker, all logs are possibly incomplete"),
+    ("directory", "begin_loading: ", "it matters only if a start is killed before a sync, and the next loses power"),
+    ("directory", "distrust_last_run: ", DURING_NEXT_SYNC),
+    ("directory", "record_damage: self.sync()", "the mark's sync follows, unless the log has one"),
+    ("vltava-last-shutdown.tmp", "write_epoch: ", "a torn file makes the shutdown count as unclean"),
+    ("vltava-last-epoch.tmp", "write_epoch: ", "a torn file makes the disk count as outdated"),
+    ("directory", "write_epoch: ", "an older file makes the disk count as outdated"),
+    ("vltava-log-directories.tmp", "write_siblings: ", "a torn file means that any directory may be missing"),
+    ("directory", "write_siblings: ", ANOTHER_FOLLOWS),
+    ("directory", "stage_start_id: ", "without a staged id, all logs are possibly incomplete"),
+    ("vltava-last-start.tmp", "replace_start_id: ", "a torn file matches no other directory's"),
+    ("directory", "replace_start_id: ", DURING_NEXT_SYNC),
+    ("directory", "renew_limits: ", DURING_NEXT_SYNC),
     ("vltava-begins-anew.tmp", "write_corruption_marker: ", "a torn file marks the whole log as corrupt"),
     ("vltava-stays.tmp", "write_stays_file: ", "the file is empty"),
     ("directory", "write_stays_file: ", "it matters only if a disk fails, keeps a copy due for removal, and recovers"),
@@ -97,7 +109,7 @@ const EXEMPTIONS: &[(&str, &str, &str)] = &[
     ("vltava-log-start-offset-limits.tmp", "limits.rs write: ", TORN_LIMITS),
     ("vltava-replication-offset-limits.tmp", "limits.rs write: ", TORN_LIMITS),
     ("vltava-cleaner-offset-limits.tmp", "limits.rs write: ", TORN_LIMITS),
-    ("directory", "limits.rs write: ", "it matters only if the power fails during the next directory sync"),
+    ("directory", "limits.rs write: ", DURING_NEXT_SYNC),
     ("directory", "checkpoints.log_start_offsets.lower(", ANOTHER_FOLLOWS),
     ("directory", "checkpoints.high_watermarks.lower(", ANOTHER_FOLLOWS),
     ("vltava-log-start-epochs.tmp", "checked_file.rs write: ", "only elections use the file"),

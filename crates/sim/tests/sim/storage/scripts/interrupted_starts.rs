@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use vltava_host::random;
 use vltava_storage::{Commit, LogManager, MetaProperties};
 use vltava_types::{BrokerId, DirectoryId};
 
@@ -61,51 +62,57 @@ const CASES: [(Stop, State, &str); 22] = [
     (Stop::Crash, State::MissedStart, "unclean 0:incomplete 1:incomplete 2:incomplete 3:incomplete"),
     (Stop::Clean, State::MissedStart, "clean 0:incomplete 1:incomplete 2:incomplete 3:incomplete"),
     (Stop::Crash, State::MovedLog, "unclean 0:incomplete 2:incomplete 3:incomplete"),
-    (Stop::Clean, State::MovedLog, "unclean"),
+    (Stop::Clean, State::MovedLog, "clean"),
     (Stop::Crash, State::NewDirectory, "unclean"),
     (Stop::Clean, State::NewDirectory, "unclean"),
 ];
 
 #[test]
 fn a_kill_during_a_start_changes_no_verdict() {
-    check(|change| Faults { process_ends_at: Some(change), ..Faults::default() });
+    check(|change, _| vec![kill_at(change)]);
 }
 
 #[test]
 pub fn a_power_loss_during_a_start_changes_no_verdict() {
-    check(|change| Faults { power_fails_at: Some(change), ..Faults::default() });
+    check(|change, _| vec![power_loss_at(change)]);
 }
 
-/// Cuts one start at each change, and then up to two more at random ones.
-fn check(cut_at: fn(u64) -> Faults) {
-    let mut random = vltava_host::random::Generator::new(0);
-    let mut failures = vec![];
+#[test]
+fn repeated_interruptions_change_no_verdict() {
+    check(|change, changes| {
+        let any = || 1 + random::u64() % changes;
+        vec![kill_at(change), power_loss_at(any()), kill_at(any())]
+    });
+}
+
+fn kill_at(change: u64) -> Faults {
+    Faults { process_ends_at: Some(change), ..Faults::default() }
+}
+
+fn power_loss_at(change: u64) -> Faults {
+    Faults { power_fails_at: Some(change), ..Faults::default() }
+}
+
+/// `cuts` gets each change of a start and their number, and returns the faults of the interrupted starts.
+fn check(cuts: fn(u64, u64) -> Vec<Faults>) {
+    let mut seeds = 0..;
     for (stop, state, expected) in CASES {
         let (disk, paths) = stopped_broker(0, stop, state);
         let before = disk.counts().changes;
-        let verdicts = start(&paths).expect("the disk works");
+        assert_eq!(start(&paths).expect("the disk works"), expected, "{stop:?}, {state:?}");
         let changes = disk.counts().changes - before;
-        if verdicts != expected {
-            failures.push(format!("{stop:?}, {state:?}, not cut: {verdicts}"));
-            continue;
-        }
-        for (first, repeats) in (1..=changes).flat_map(|first| [(first, 0), (first, 2)]) {
-            let (disk, paths) = stopped_broker(random.u64(), stop, state);
-            let later = (0..repeats).map(|_| 1 + random.below(changes));
-            let cuts = Vec::from_iter(std::iter::once(first).chain(later));
-            for change in &cuts {
-                disk.set_faults(cut_at(*change));
+        for (change, seed) in (1..=changes).zip(&mut seeds) {
+            let (disk, paths) = stopped_broker(seed, stop, state);
+            let cuts = cuts(change, changes);
+            for faults in &cuts {
+                disk.set_faults(*faults);
                 drop(start(&paths));
                 disk.end_process();
                 disk.restore_power();
             }
-            let verdicts = start(&paths).expect("the disk works");
-            if verdicts != expected {
-                failures.push(format!("{stop:?}, {state:?}, cut at {cuts:?}: {verdicts}"));
-            }
+            assert_eq!(start(&paths).expect("the disk works"), expected, "{stop:?}, {state:?}, {cuts:?}");
         }
     }
-    assert!(failures.is_empty(), "{failures:#?}");
 }
 
 /// Loads the directories as a broker does, and describes what it would report.
@@ -135,7 +142,7 @@ fn load_all(paths: &[PathBuf]) -> Result<(LogManager, Vec<LoadedLog>), StorageEr
         return Err(error);
     }
     for log_dir in manager.online().iter().filter(|log_dir| log_dir.meta_properties().is_none()) {
-        let directory_id = DirectoryId::from_random(vltava_host::random::bytes());
+        let directory_id = DirectoryId::from_random(random::bytes());
         log_dir.write_meta_properties(&MetaProperties {
             node_id: BrokerId(1),
             cluster_id: "c".into(),
@@ -155,7 +162,7 @@ fn load_all(paths: &[PathBuf]) -> Result<(LogManager, Vec<LoadedLog>), StorageEr
 
 /// Returns the disk, and the directories of the next start.
 fn stopped_broker(seed: u64, stop: Stop, state: State) -> (SimDisk, Vec<PathBuf>) {
-    vltava_host::random::seed(seed);
+    random::seed(seed);
     let disk = mount(seed);
     let mut paths = DIRECTORIES.map(PathBuf::from).to_vec();
     let (manager, _) = load_all(&paths).expect("the disk works");
