@@ -15,6 +15,7 @@ pub(crate) mod relocation;
 mod removal;
 mod removed_records;
 mod siblings;
+mod start_id;
 pub(crate) mod stopped;
 mod survey;
 
@@ -58,6 +59,7 @@ pub(crate) const RECOVERY_POINT_CHECKPOINT: &str = "recovery-point-offset-checkp
 pub(crate) const HIGH_WATERMARK_CHECKPOINT: &str = "replication-offset-checkpoint";
 pub(crate) const LOG_START_CHECKPOINT: &str = "log-start-offset-checkpoint";
 pub(crate) const CLEANER_CHECKPOINT: &str = "cleaner-offset-checkpoint";
+const KEPT_TOMBSTONES_FILE: &str = "vltava-kept-tombstones";
 
 /// A log directory, locked against other processes as long as this value lives.
 #[derive(Debug)]
@@ -67,7 +69,7 @@ pub struct LogDir {
     directory: Directory,
     _lock: Lock,
     journal: Arc<Journal>,
-    /// A random id of this broker start, shared by all its directories: see [`incomplete_logs`].
+    /// A random id of this broker start, shared by all its directories: see [`start_id`].
     start_id: Uuid,
     meta_properties: Mutex<Option<MetaProperties>>,
     /// Held while the features in `meta.properties` are changed.
@@ -77,6 +79,8 @@ pub struct LogDir {
     log_start_offsets: Arc<OffsetCheckpoint>,
     pub(crate) start_epochs: StartEpochs,
     cleaned: Arc<OffsetCheckpoint>,
+    /// See [`LogDir::tombstones_removed_below`].
+    kept_tombstones: OffsetCheckpoint,
     incomplete_marks: OffsetCheckpoint,
     /// What the marker files said at this start. No other lock is taken under this one.
     facts: Mutex<DirectoryFacts>,
@@ -149,6 +153,7 @@ impl LogDir {
             log_start_offsets: checkpoint(LOG_START_CHECKPOINT)?,
             start_epochs: StartEpochs::open(path),
             cleaned: checkpoint(CLEANER_CHECKPOINT)?,
+            kept_tombstones: OffsetCheckpoint::open_or_discard(path.join(KEPT_TOMBSTONES_FILE))?.0,
             facts: Mutex::new(facts),
             last_run: Mutex::new(last_run),
             unreplicated_tails: markers::read_unreplicated_tails(path),

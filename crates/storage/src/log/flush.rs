@@ -65,11 +65,6 @@ impl Flush {
         }
     }
 
-    /// Writes the epoch checkpoint without syncing it, for a caller that syncs the whole file system afterwards.
-    pub(crate) fn write_epochs_unflushed(&self) -> Result<(), StorageError> {
-        self.epochs.as_ref().map_or(Ok(()), |(checkpoint, epochs)| checkpoint.write_unflushed(epochs))
-    }
-
     /// Whether so much is only in memory that a sync is sure to follow.
     pub(crate) fn is_worth_starting(&self) -> bool {
         self.files.iter().any(|file| file.unwritten_bytes() >= SYNC_BYTES as u64)

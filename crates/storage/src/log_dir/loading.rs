@@ -2,8 +2,8 @@
 //!
 //! The order of the steps matters:
 //!
-//! 1. Remove the flushed marker, so that a crash during loading leaves every log possibly incomplete (see
-//!    [`super::incomplete_logs`]).
+//! 1. Repair the checkpoints. This step and the later ones record any damage before they repair it, so that an
+//!    interruption changes no verdict (see [`super::incomplete_logs`]).
 //! 2. Replay the journal. Some acknowledged records exist only there, and recovery would take their absence for the end
 //!    of the log.
 //! 3. Sync the directory. This makes the removal of the journal durable before recovery changes a segment.
@@ -23,7 +23,6 @@ use vltava_types::{LeaderEpoch, Offset};
 use super::relocation::{self, DuplicateLog};
 use super::{Entry, FAILED_FILE, LogDir};
 use crate::error::AtPath;
-use crate::file::device_of;
 use crate::file::names::LOG_SUFFIX;
 use crate::log::LogOptions;
 use crate::log::recovery::drop_caches;
@@ -93,12 +92,8 @@ impl LogDir {
         self.facts.lock().is_clean_shutdown = clean_shutdown;
         let log_dir = Arc::clone(self);
         let found = task::blocking(move || {
-            for checkpoint in [&log_dir.log_start_offsets, &log_dir.high_watermarks, &log_dir.cleaned] {
-                checkpoint.renew_limits()?;
-            }
-            log_dir.take_flushed_marker()?;
-            let is_journal_intact = log_dir.journal.replay(clean_shutdown, &log_dir.log_start_offsets)?;
-            log_dir.facts.lock().has_damaged_journal = !is_journal_intact;
+            log_dir.begin_loading()?;
+            log_dir.journal.replay(clean_shutdown, &log_dir.log_start_offsets, || log_dir.record_damaged_journal())?;
             log_dir.exclude_older_releases(log_dir.journal.journal_dir().is_some())?;
             // This syncs the directory, and with it the removal of the journal.
             log_dir.find_partitions()
@@ -157,7 +152,7 @@ impl LogDir {
         }
         let log_dir = Arc::clone(self);
         let (mut loaded, mut failures) = task::blocking(move || {
-            log_dir.flush_loaded(&mut loaded)?;
+            Self::flush_loaded(&mut loaded)?;
             log_dir.remove_failure_marker()?;
             log_dir.record_recovery(&loaded, &failures)?;
             if loaded.is_empty() && failures.is_empty() {
@@ -178,14 +173,12 @@ impl LogDir {
         config: Arc<LogConfig>,
     ) -> Result<LoadedLog, StorageError> {
         let mut loaded = self.load_one(&failure.partition, &failure.directory, false, config)?;
-        self.flush_loaded(std::slice::from_mut(&mut loaded))?;
+        Self::flush_loaded(std::slice::from_mut(&mut loaded))?;
         Ok(loaded)
     }
 
-    /// Makes the recovered logs durable: file by file if there are few, otherwise with one sync of the file system.
-    fn flush_loaded(&self, loaded: &mut [LoadedLog]) -> Result<(), StorageError> {
-        /// The simulator's directories are small, and both ways must be tested.
-        const FEW: usize = if cfg!(vltava_sim) { 1 } else { 20 };
+    /// Makes the recovered logs durable.
+    fn flush_loaded(loaded: &mut [LoadedLog]) -> Result<(), StorageError> {
         let flushes: Vec<_> = loaded
             .iter_mut()
             .filter_map(|loaded| {
@@ -193,10 +186,9 @@ impl LogDir {
                 Some((&mut loaded.log, flush))
             })
             .collect();
-        let is_flushed = flushes.len() > FEW && self.flush_together(flushes.iter().map(|(_, flush)| flush))?;
-        let device = device_of(&self.path);
-        for (log, flush) in flushes {
-            match if is_flushed && device_of(log.directory()) == device { Ok(()) } else { flush.run() } {
+        flushes.iter().flat_map(|(_, flush)| &flush.files).for_each(|file| file.start_sync());
+        let run = |(log, flush): (&mut Log, Flush)| {
+            match flush.run() {
                 Ok(()) => {
                     log.end_flush(&flush);
                     log.close_files();
@@ -207,8 +199,9 @@ impl LogDir {
                 }
                 Err(error) => return Err(error),
             }
-        }
-        Ok(())
+            Ok(())
+        };
+        fs::sync_concurrently(flushes.into_iter(), run, || {})
     }
 
     /// Removes the failure marker. The logs have been read from the disk again and flushed.
@@ -218,18 +211,6 @@ impl LogDir {
             fs::remove_file(&path).at(&path)?;
         }
         Ok(())
-    }
-
-    /// Syncs the whole file system in place of these flushes. Returns false if the caller must run them one by one.
-    fn flush_together<'a>(&self, flushes: impl Iterator<Item = &'a Flush>) -> Result<bool, StorageError> {
-        for flush in flushes {
-            match flush.write_epochs_unflushed() {
-                Ok(()) => {}
-                Err(error) if error.is_full() => return Ok(false),
-                Err(error) => return Err(error),
-            }
-        }
-        fs::sync_file_system(&self.path).at(&self.path)
     }
 
     /// Lists the partition directories. Removes those whose creation, deletion or move was interrupted.
@@ -288,7 +269,8 @@ impl LogDir {
         clean_shutdown: bool,
         config: Arc<LogConfig>,
     ) -> Result<LoadedLog, StorageError> {
-        self.load_with(partition, clean_shutdown, |options| Log::open(directory, config, options))
+        let on_damage = |damage| self.record_damage(partition, damage);
+        self.load_with(partition, clean_shutdown, |options| Log::open_observed(directory, config, options, &on_damage))
     }
 
     pub(super) fn load_with(
