@@ -75,7 +75,7 @@ impl Target {
         let first = &run[0];
         let mut journaled = run.iter().flat_map(|entry| batches(&entry.bytes).map_while(Result::ok)).peekable();
         let epoch = journaled.peek().map(|batch| batch.header.partition_leader_epoch);
-        let mut scan = Scan::new(&self.file, scan_from, self.length, Scan::SHORT);
+        let mut scan = Scan::new(&self.file, scan_from, self.length, Scan::SHORT).for_headers();
         while let Some(stored) = none_if_corrupt(scan.next())? {
             let differs = if stored.position < first.position {
                 // Compaction may have moved the run's offsets to an earlier position.

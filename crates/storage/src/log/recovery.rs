@@ -72,7 +72,7 @@ use crate::state::partition_metadata;
 use crate::{LoadProgress, Log, LogConfig, LogOptions, StorageError};
 
 use epochs::{EPOCHS_CHECKPOINTED, EPOCHS_FOUND, truncate_checkpointed_epochs};
-pub(crate) use producers::load_producers;
+pub(crate) use producers::{VerifiedBatches, load_producers};
 use transactions::load_aborted;
 
 /// What opening a log found and did.
@@ -135,6 +135,7 @@ impl Log {
             report: RecoveryReport::default(),
             segments: Vec::new(),
             first_scanned: None,
+            verified: VerifiedBatches::default(),
             has_removed: false,
             end_offset: Offset(0),
             bytes_since_index_entry: 0,
@@ -154,7 +155,7 @@ impl Log {
         }
         let log_start_offset = options.log_start_offset.max(recovery.segments[0].base_offset);
         recovery.restore_first_epochs(log_start_offset)?;
-        let Recovery { mut epochs, mut report, segments, first_scanned, has_removed, .. } = recovery;
+        let Recovery { mut epochs, mut report, segments, first_scanned, has_removed, verified, .. } = recovery;
         let (log_end_offset, bytes_since_index_entry) = (recovery.end_offset, recovery.bytes_since_index_entry);
         let known_offset = options.high_watermark.max(options.recovery_point);
         report.lost_below = (log_end_offset < known_offset).then_some(known_offset);
@@ -172,7 +173,8 @@ impl Log {
         let mut snapshots = contents.snapshots;
         let offsets = log_start_offset..log_end_offset;
         let active = segments.last().expect("there is a segment");
-        let mut loaded = load_producers(directory, &mut snapshots, &segments, active.size(), offsets.clone())?;
+        let mut loaded =
+            load_producers(directory, &mut snapshots, &segments, active.size(), offsets.clone(), &verified)?;
         let transaction_indexes =
             load_aborted(directory, &contents.transaction_indexes, &segments, offsets, &mut loaded)?;
         report.hole_from = report.hole_from.or(loaded.corrupt_from);
@@ -359,6 +361,7 @@ struct Recovery<'a> {
     segments: Vec<Arc<Segment>>,
     /// The index in `segments` of the first segment that was scanned.
     first_scanned: Option<usize>,
+    verified: VerifiedBatches,
     /// Whether unreachable segments were removed.
     has_removed: bool,
     /// The end offset of the part recovered so far.

@@ -36,7 +36,7 @@ use vltava_host::fs::{self, Directory};
 use vltava_replication::{EpochCache, ProducerStates};
 use vltava_types::Offset;
 
-use super::recovery::load_producers;
+use super::recovery::{VerifiedBatches, load_producers};
 use crate::error::AtPath;
 use crate::file::names::{SNAPSHOT_SUFFIX, file_path};
 use crate::log::ActiveSegment;
@@ -89,7 +89,8 @@ impl Log {
             .try_for_each(|file| file.unshared(u64::MAX).map(drop))?;
         let directory = self.begin_truncation(index, new_end, new_end)?;
         let (kept, offsets) = (&self.segments[..=index], self.log_start_offset.min(new_end)..new_end);
-        let loaded = load_producers(&self.directory, &mut self.snapshots, kept, position, offsets)?;
+        let loaded =
+            load_producers(&self.directory, &mut self.snapshots, kept, position, offsets, &VerifiedBatches::default())?;
         let mut epochs = self.epochs().clone();
         epochs.truncate_from_end(new_end);
         self.replace_epochs(epochs)?;

@@ -77,6 +77,7 @@ impl OffsetIndex {
         Self { file: IndexFile::deferred(path), base_offset }
     }
 
+    #[cfg(test)]
     pub fn append(&self, entry: OffsetEntry) -> Result<(), StorageError> {
         self.append_in(WriteMode::Now, entry)
     }

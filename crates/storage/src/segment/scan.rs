@@ -22,6 +22,8 @@ pub(crate) struct Scan<'a> {
     buffer: Vec<u8>,
     buffer_position: u64,
     read_ahead: usize,
+    /// After a larger batch, only the next header is read.
+    skip_above: usize,
     /// Whether the last batch was too large to be worth reading ahead.
     skipping: bool,
 }
@@ -59,8 +61,16 @@ impl<'a> Scan<'a> {
             buffer: Vec::new(),
             buffer_position: 0,
             read_ahead,
+            skip_above: read_ahead,
             skipping: false,
         }
+    }
+
+    /// For a caller that needs little more than the headers. It reads ahead only where that is cheaper than a read for each.
+    pub const fn for_headers(mut self) -> Self {
+        self.skip_above = 1 << 10;
+        self.skipping = true;
+        self
     }
 
     /// Reports a batch as corrupt if it begins below `base_offset` or below the end of the previous batch. The CRC does
@@ -93,7 +103,7 @@ impl<'a> Scan<'a> {
             }
             *next_offset = header.next_offset();
         }
-        self.skipping = batch.size() > self.read_ahead as u64;
+        self.skipping = batch.size() > self.skip_above as u64;
         self.position = batch.end();
         Ok(Some(batch))
     }

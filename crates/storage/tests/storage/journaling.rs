@@ -274,6 +274,35 @@ async fn buffered_appends_are_readable_and_no_region_extends_past_the_file() {
     assert_eq!(across, fs::read(segment(root.path())).expect("it exists")[written() as usize / 25 * 18..]);
 }
 
+/// Twice in the journal, and once in the segment.
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn recovery_reads_journaled_batches_three_times_and_writes_in_large_pieces() {
+    if !vltava_testing::is_alone() {
+        return;
+    }
+    let counter = |name: &str| -> u64 {
+        let counters = fs::read_to_string("/proc/self/io").expect("readable");
+        counters.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).expect("it is listed")
+    };
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let (log_dir, mut log) = start(root.path()).await;
+    log.flush().expect("flushed");
+    for _ in 0..50 {
+        (0..40).for_each(|_| append_bytes(&mut log, 3000));
+        assert_eq!(commit(&log_dir, &mut log), Commit::Durable);
+    }
+    log_dir.journal().write_segments().expect("written");
+    let (journal_bytes, log_bytes) = (log_dir.journal().size_bytes(), log.size_bytes());
+    drop((log, log_dir));
+
+    let (read_before, writes_before) = (counter("rchar:"), counter("syscw:"));
+    assert_eq!(recover(root.path()).await.log.size_bytes(), log_bytes);
+    let (read, writes) = (counter("rchar:") - read_before, counter("syscw:") - writes_before);
+    assert!(read < journal_bytes + log_bytes * 5 / 2, "read {read} bytes for {log_bytes}");
+    assert!(writes < 100, "{writes} writes");
+}
+
 #[tokio::test]
 async fn a_log_of_a_batch_gets_its_files_when_it_needs_them_and_never_after_its_deletion() {
     let root = tempfile::tempdir().expect("a temporary directory");

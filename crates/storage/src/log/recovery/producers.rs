@@ -30,6 +30,36 @@ pub(crate) struct LoadedProducers {
     pub corrupt_from: Option<Offset>,
 }
 
+/// Consecutive batches of the last scanned segment that have passed their CRC. The replay need not read them again.
+#[derive(Default)]
+pub(crate) struct VerifiedBatches {
+    segment: Offset,
+    batches: Vec<ScannedBatch>,
+}
+
+impl VerifiedBatches {
+    /// Takes about 5 MiB of memory.
+    const MAX_COUNT: usize = if cfg!(vltava_sim) { 3 } else { 1 << 16 };
+
+    /// Starts over after a gap, and at the limit.
+    pub(super) fn push(&mut self, segment: &Segment, batch: ScannedBatch) {
+        let follows = self.batches.last().is_some_and(|last| last.end() == batch.position);
+        if !follows || self.segment != segment.base_offset || self.batches.len() == Self::MAX_COUNT {
+            self.segment = segment.base_offset;
+            self.batches.clear();
+        }
+        self.batches.push(batch);
+    }
+
+    /// Those from the position `start` on, if they end at `end`.
+    fn within(&self, segment: &Segment, start: u64, end: u64) -> &[ScannedBatch] {
+        if self.segment != segment.base_offset || self.batches.last().is_none_or(|last| last.end() != end) {
+            return &[];
+        }
+        &self.batches[self.batches.partition_point(|batch| batch.position < start)..]
+    }
+}
+
 /// Loads the newest valid snapshot and replays the batch headers after it. On the way, removes snapshots that are torn
 /// or lie outside the log. Corrupt batches are skipped, and reported unless they are below the log start offset.
 ///
@@ -41,6 +71,7 @@ pub(crate) fn load_producers(
     segments: &[Arc<Segment>],
     end: u64,
     offsets: Range<Offset>,
+    verified: &VerifiedBatches,
 ) -> Result<LoadedProducers, StorageError> {
     let mut producers = ProducerStates::default();
     let mut from = segments[0].base_offset;
@@ -64,7 +95,7 @@ pub(crate) fn load_producers(
         let (end, end_offset) = next.map_or((end, offsets.end), |next| (segment.size(), next.base_offset));
         let mut next_offset = segment.base_offset.max(from);
         while next_offset < end_offset {
-            match replay_segment(&mut loaded, segment, end, &mut next_offset) {
+            match replay_segment(&mut loaded, segment, end, verified, &mut next_offset) {
                 Err(StorageError::Corrupt { .. }) => {
                     let next = segment.next_batch_after(next_offset, end)?.unwrap_or(end_offset);
                     if offsets.start < next {
@@ -87,20 +118,26 @@ fn replay_segment(
     loaded: &mut LoadedProducers,
     segment: &Segment,
     end: u64,
+    verified: &VerifiedBatches,
     next_offset: &mut Offset,
 ) -> Result<(), StorageError> {
     let Some(start) = segment.find(*next_offset, end)? else { return Ok(()) };
-    let mut scan = segment.scan(start.position, end, Scan::LONG);
+    let verified = verified.within(segment, start.position, end);
+    let mut replay = |batch: &ScannedBatch| {
+        replay_stored(loaded, segment, batch)?;
+        loaded.replayed_bytes += batch.size();
+        *next_offset = batch.header.next_offset();
+        Ok(())
+    };
+    let mut scan = segment.scan(start.position, verified.first().map_or(end, |first| first.position), Scan::LONG);
     while let Some(batch) = scan.next()? {
         if batch.header.is_control() && !scan.crc_is_valid(&batch)? {
             // A commit marker and an abort marker differ in a single bit.
             return Err(segment.crc_error(&batch));
         }
-        replay_stored(loaded, segment, &batch)?;
-        loaded.replayed_bytes += batch.size();
-        *next_offset = batch.header.next_offset();
+        replay(&batch)?;
     }
-    Ok(())
+    verified.iter().try_for_each(replay)
 }
 
 fn replay_stored(loaded: &mut LoadedProducers, segment: &Segment, batch: &ScannedBatch) -> Result<(), StorageError> {

@@ -18,7 +18,7 @@ use vltava_types::Offset;
 use super::Recovery;
 use crate::StorageError;
 use crate::segment::Segment;
-use crate::segment::index::OffsetEntry;
+use crate::segment::index::{OffsetEntry, WriteMode};
 use crate::segment::scan::{Scan, ScannedBatch};
 
 impl Recovery<'_> {
@@ -66,6 +66,7 @@ impl Recovery<'_> {
             if scan.crc_is_valid(&batch)? {
                 indexes.index_batch(batch.position, header)?;
                 self.recover_epoch(segment, end_offset, &batch)?;
+                self.verified.push(segment, batch);
             } else if self.was_flushed(end_offset)
                 && segment.header_after(&batch, size)?.is_some_and(|after| header.next_offset() <= after.base_offset)
             {
@@ -120,14 +121,16 @@ struct IndexRebuild<'a> {
     bytes_since_index_entry: u64,
     /// The next start trusts the index entries below this offset.
     recovery_point: Offset,
-    /// Offset index entries below the recovery point that wait for a sync of the time index.
+    /// Offset index entries that wait until those of the time index are written.
     deferred: Vec<OffsetEntry>,
+    /// The numbers of entries in the files of the offset index and the time index.
+    written: (u64, u64),
     /// False after the disk was too full for an entry. Indexing then stops: reads are slower, and the next start tries
     /// again.
     has_free_space: bool,
 }
 
-/// Takes 512 KiB of memory, and covers more than 100 MB of log at the default index interval.
+/// Takes about 1 MiB of memory, and covers more than 100 MB of log at the default index interval.
 const MAX_DEFERRED: usize = 1 << 15;
 
 impl<'a> IndexRebuild<'a> {
@@ -145,48 +148,38 @@ impl<'a> IndexRebuild<'a> {
             segment.offset_index.file().sync_data()?;
         }
         segment.truncate_indexes(anchor.map_or(segment.base_offset, |batch| batch.header.next_offset()))?;
-        let deferred = Vec::new();
-        Ok(Self { segment, interval, bytes_since_index_entry: 0, recovery_point, deferred, has_free_space: true })
+        Ok(Self {
+            segment,
+            interval,
+            bytes_since_index_entry: 0,
+            recovery_point,
+            deferred: Vec::new(),
+            written: (segment.offset_index.len(), segment.time_index.len()),
+            has_free_space: true,
+        })
     }
 
     fn index_batch(&mut self, position: u64, header: &BatchHeader) -> Result<(), StorageError> {
         let due = self.segment.account_for_batch(position, header, &mut self.bytes_since_index_entry, self.interval);
-        match due.filter(|_| self.has_free_space) {
-            Some(entry) => self.ignore_if_full(|indexes| indexes.append(entry)),
-            None => Ok(()),
+        let Some(entry) = due.filter(|_| self.has_free_space) else { return Ok(()) };
+        if let Some(largest) = self.segment.largest_timestamp() {
+            self.segment.time_index.append_in(WriteMode::Buffered, largest)?;
         }
+        self.deferred.push(entry);
+        if self.deferred.len() < MAX_DEFERRED { Ok(()) } else { self.write_unless_full() }
     }
 
     /// Returns the bytes since the last entry.
     fn finish(mut self) -> Result<u64, StorageError> {
-        self.ignore_if_full(Self::append_deferred)?;
+        self.write_unless_full()?;
         Ok(self.bytes_since_index_entry)
     }
 
-    fn append(&mut self, entry: OffsetEntry) -> Result<(), StorageError> {
-        self.segment.complete_time_index()?;
-        if entry.offset < self.recovery_point.value() {
-            self.deferred.push(entry);
-            return if self.deferred.len() < MAX_DEFERRED { Ok(()) } else { self.append_deferred() };
-        }
-        self.append_deferred()?;
-        self.segment.offset_index.append(entry)
-    }
-
-    fn append_deferred(&mut self) -> Result<(), StorageError> {
-        if self.deferred.is_empty() {
-            return Ok(());
-        }
-        self.segment.time_index.file().sync_data()?;
-        self.deferred.drain(..).try_for_each(|entry| self.segment.offset_index.append(entry))
-    }
-
-    /// Runs `write`. A full disk stops the indexing and is not an error.
-    fn ignore_if_full(
-        &mut self,
-        write: impl FnOnce(&mut Self) -> Result<(), StorageError>,
-    ) -> Result<(), StorageError> {
-        match write(self) {
+    /// A full disk stops the indexing and is not an error.
+    fn write_unless_full(&mut self) -> Result<(), StorageError> {
+        let Segment { offset_index, time_index, .. } = self.segment;
+        match self.write() {
+            Ok(()) => self.written = (offset_index.len(), time_index.len()),
             Err(error) if error.is_full() => {
                 warn!(
                     segment = %self.segment.path().display(),
@@ -194,9 +187,23 @@ impl<'a> IndexRebuild<'a> {
                 );
                 self.deferred.clear();
                 self.has_free_space = false;
-                Ok(())
+                offset_index.truncate(self.written.0)?;
+                time_index.truncate(self.written.1)?;
             }
-            outcome => outcome,
+            Err(error) => return Err(error),
         }
+        Ok(())
+    }
+
+    fn write(&mut self) -> Result<(), StorageError> {
+        let Segment { offset_index, time_index, .. } = self.segment;
+        time_index.file().write_tail()?;
+        if self.deferred.first().is_some_and(|entry| entry.offset < self.recovery_point.value()) {
+            time_index.file().sync_data()?;
+        }
+        for entry in self.deferred.drain(..) {
+            offset_index.append_in(WriteMode::Buffered, entry)?;
+        }
+        offset_index.file().write_tail()
     }
 }

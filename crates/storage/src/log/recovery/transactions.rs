@@ -8,7 +8,7 @@ use std::sync::Arc;
 use vltava_host::log::warn;
 use vltava_types::Offset;
 
-use super::producers::{LoadedProducers, load_producers};
+use super::producers::{LoadedProducers, VerifiedBatches, load_producers};
 use crate::StorageError;
 use crate::error::ignore_if_full;
 use crate::segment::Segment;
@@ -35,7 +35,8 @@ pub(super) fn load_aborted(
             "rebuilding transaction indexes that do not match their checksums"
         );
         let end = segments.last().expect("a log has a segment").size();
-        let replayed = load_producers(directory, &mut BTreeSet::new(), segments, end, offsets)?;
+        let replayed =
+            load_producers(directory, &mut BTreeSet::new(), segments, end, offsets, &VerifiedBatches::default())?;
         loaded.corrupt_from = replayed.corrupt_from.or(loaded.corrupt_from);
         replayed.aborted
     };
