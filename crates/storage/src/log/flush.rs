@@ -9,7 +9,7 @@ use vltava_types::Offset;
 
 use super::Log;
 use super::deletion_guard::DeletionGuard;
-use crate::error::AtPath;
+use crate::error::{AtPath, ignore_if_full};
 use crate::file::lazy_file::LazyFile;
 use crate::file::pacer::{LOGS_PER_STEP, SYNC_BYTES};
 use crate::journal::JournalAppend;
@@ -228,12 +228,12 @@ impl Log {
         self.recovery_point
     }
 
-    /// Blocks until everything appended so far is durable.
+    /// Blocks until everything appended so far is durable. Also writes the index entries, but does not sync them.
     pub fn flush(&mut self) -> Result<(), StorageError> {
         if let Some(flush) = self.begin_flush() {
             flush.run()?;
             self.end_flush(&flush);
         }
-        Ok(())
+        self.active_segment().indexes().iter().try_for_each(|index| ignore_if_full(index.write_tail()))
     }
 }
