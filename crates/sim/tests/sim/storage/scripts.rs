@@ -57,6 +57,7 @@ pub const ALL: &[fn()] = &[
     journaling::a_commit_survives_a_checkpoint_and_a_clean_shutdown,
     journaling::a_truncated_commit_is_not_replayed,
     journaling::a_log_whose_deletion_is_interrupted_is_complete_or_gone,
+    journaling::a_log_of_a_batch_survives_a_power_loss_after_the_sync,
     journaling::a_log_of_a_batch_keeps_its_topic_id_even_if_the_process_ends_before_the_sync,
 ];
 

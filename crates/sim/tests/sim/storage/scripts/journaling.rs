@@ -159,6 +159,19 @@ fn buffered_commits_are_kept_and_served_while_not_even_the_reserve_makes_space()
 }
 
 #[test]
+pub fn a_log_of_a_batch_survives_a_power_loss_after_the_sync() {
+    let topic_id = TopicId::from_random([1; 16]);
+    for seed in 0..DISKS {
+        let (disk, log_dir) = (mount(seed), open());
+        let new = log_dir.create_unsynced(&name(), topic_id, config()).expect("created");
+        drop(log_dir.sync_created(vec![new]).expect("synced"));
+        drop(log_dir);
+        disk.lose_power();
+        assert_eq!(load(&disk).1.log.topic_id(), topic_id, "disk {seed}");
+    }
+}
+
+#[test]
 pub fn a_log_of_a_batch_keeps_its_topic_id_even_if_the_process_ends_before_the_sync() {
     let topic_id = TopicId::from_random([1; 16]);
     for (seed, is_synced) in (0..SETUPS).flat_map(|seed| [(seed, false), (seed, true)]) {
