@@ -54,6 +54,8 @@ impl LogDir {
             self.repair_checkpoints()?;
             self.replace_start_id(last)?;
         }
+        // A start that was killed may have renamed the staged file only in the page cache.
+        self.sync()?;
         let path = self.path.join(STAGED_FILE);
         let mut file = fs::File::create(&path).at(&path)?;
         file.write_all(self.start_id.to_string().as_bytes()).at(&path)?;

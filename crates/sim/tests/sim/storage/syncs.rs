@@ -93,6 +93,7 @@ const EXEMPTIONS: &[(&str, &str, &str)] = &[
     ("directory", "write_epoch: ", "an older file makes the disk count as outdated"),
     ("vltava-log-directories.tmp", "write_siblings: ", "a torn file means that any directory may be missing"),
     ("directory", "write_siblings: ", ANOTHER_FOLLOWS),
+    ("vltava-last-start.tmp", "stage_start_id: ", "a torn file matches no other directory's"),
     ("directory", "stage_start_id: ", "without a staged id, all logs are possibly incomplete"),
     ("vltava-last-start.tmp", "replace_start_id: ", "a torn file matches no other directory's"),
     ("directory", "replace_start_id: ", DURING_NEXT_SYNC),
