@@ -76,7 +76,10 @@ impl LogDir {
         }
         let path = self.path.join(START_ID_FILE);
         let replaced = if self.staged_start_id().as_deref() == Some(id) {
-            fs::rename(self.path.join(STAGED_FILE), &path).at_or_full(&path).and_then(|()| self.sync())
+            // A start that was killed may have written the file without a sync.
+            let staged = self.path.join(STAGED_FILE);
+            let synced = fs::File::open(&staged).and_then(|file| file.sync_all());
+            synced.and_then(|()| fs::rename(&staged, &path)).at_or_full(&path).and_then(|()| self.sync())
         } else {
             fs::write_atomically(&path, id).at_or_full(&path)
         };

@@ -98,6 +98,7 @@ const EXEMPTIONS: &[(&str, &str, &str)] = &[
     ("vltava-last-start.tmp", "replace_start_id: ", "a torn file matches no other directory's"),
     ("directory", "replace_start_id: ", DURING_NEXT_SYNC),
     ("directory", "renew_limits: ", DURING_NEXT_SYNC),
+    ("replication-offset-checkpoint.tmp", "renew_limits: ", "a torn file counts as damaged again"),
     ("vltava-begins-anew.tmp", "write_corruption_marker: ", "a torn file marks the whole log as corrupt"),
     ("vltava-stays.tmp", "write_stays_file: ", "the file is empty"),
     ("directory", "write_stays_file: ", "it matters only if a disk fails, keeps a copy due for removal, and recovers"),
