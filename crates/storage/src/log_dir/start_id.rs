@@ -57,7 +57,7 @@ impl LogDir {
         // A start that was killed may have renamed the staged file only in the page cache.
         self.sync()?;
         let path = self.path.join(STAGED_FILE);
-        let mut file = fs::File::create(&path).at(&path)?;
+        let mut file = fs::OpenOptions::new().write(true).create(true).truncate(true).open(&path).at(&path)?;
         file.write_all(self.start_id.to_string().as_bytes()).at(&path)?;
         file.sync_all().at(&path)?;
         self.sync()
@@ -78,7 +78,7 @@ impl LogDir {
         let replaced = if self.staged_start_id().as_deref() == Some(id) {
             // A start that was killed may have written the file without a sync.
             let staged = self.path.join(STAGED_FILE);
-            let synced = fs::File::open(&staged).and_then(|file| file.sync_all());
+            let synced = fs::OpenOptions::new().read(true).open(&staged).and_then(|file| file.sync_all());
             synced.and_then(|()| fs::rename(&staged, &path)).at_or_full(&path).and_then(|()| self.sync())
         } else {
             fs::write_atomically(&path, id).at_or_full(&path)
