@@ -22,7 +22,8 @@ const MUTATION_TESTS: [&str; 4] = [
 ];
 
 /// Selects the Rust tests that need root, which a plain `cargo test` ignores.
-const PRIVILEGED_TESTS: [&str; 3] = ["--test=storage", "--", "--ignored"];
+/// They run in turn: a process that one of them starts briefly holds the deleted files of the others, and their space.
+const PRIVILEGED_TESTS: [&str; 4] = ["--test=storage", "--", "--ignored", "--test-threads=1"];
 
 /// Which of a suite's tests run, and on which build.
 #[derive(Default)]
