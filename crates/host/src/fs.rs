@@ -60,7 +60,7 @@ impl Directory {
     }
 
     /// Calls `syncfs`, which also waits for other processes' writes. Returns false if the platform lacks it.
-    #[deprecated(since = "0.1.7", note = "on FUSE it succeeds without reaching the disk; use `SyncBatch`")]
+    #[deprecated(since = "0.1.6", note = "on FUSE it succeeds without reaching the disk; use `SyncBatch`")]
     #[cfg_attr(vltava_sim, track_caller)]
     pub fn sync_file_system(&self) -> io::Result<bool> {
         #[cfg(not(vltava_sim))]

@@ -17,10 +17,21 @@ use crate::StorageError;
 /// sets aside those that do not fit.
 const MAX_WAITING_BYTES: usize = 2 * BASE_BYTES as usize;
 
+/// The next entries of one log, with its name.
+pub(super) type Part = (String, Vec<Entry>);
+
 /// Passes on all live entries, a part of one log at a time. Each log's are ordered by segment and position.
 pub(super) fn for_each_part(
     files: &[Summary],
     mut on_part: impl FnMut(&str, &[Entry]) -> Result<(), StorageError>,
+) -> Result<(), StorageError> {
+    for_each_window(files, |parts| parts.iter().try_for_each(|(log, entries)| on_part(log, entries)))
+}
+
+/// Like [`for_each_part`], but passes on the parts of about one window together. They are of different logs.
+pub(super) fn for_each_window(
+    files: &[Summary],
+    mut on_parts: impl FnMut(Vec<Part>) -> Result<(), StorageError>,
 ) -> Result<(), StorageError> {
     let files = files.iter().filter(|file| !file.logs.is_empty()).map(LiveEntries::open);
     let mut files = files.collect::<Result<Vec<_>, _>>()?;
@@ -31,6 +42,7 @@ pub(super) fn for_each_part(
         files[next].read_window(|log, entry| waiting.entry(log.to_owned()).or_default().push(entry))?;
         let may_wait = waiting_bytes.iter().sum::<usize>() <= MAX_WAITING_BYTES;
         waiting_bytes.fill(0);
+        let mut parts = Vec::new();
         for (log, mut entries) in std::mem::take(&mut waiting) {
             entries.sort_by_key(Entry::location);
             let unread = files.iter().enumerate().filter_map(|(index, file)| Some((file.lowest_unread(&log)?, index)));
@@ -40,10 +52,11 @@ pub(super) fn for_each_part(
                 waiting_bytes[file] += later.iter().map(|entry| entry.bytes.len()).sum::<usize>();
             }
             if !entries.is_empty() {
-                on_part(&log, &entries)?;
+                parts.push((log.clone(), entries));
             }
             waiting.extend((!later.is_empty()).then_some((log, later)));
         }
+        on_parts(parts)?;
     }
     assert!(waiting.is_empty(), "an entry waits only for an unread one");
     Ok(())

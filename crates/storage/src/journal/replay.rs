@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use vltava_host::fs;
+use parking_lot::Mutex;
+use vltava_host::{fs, thread};
 use vltava_types::{Offset, TopicId};
 
 use super::contents::{JournalContents, is_log_of, runs};
 use super::format::Entry;
-use super::merge::for_each_part;
+use super::merge::{Part, for_each_part, for_each_window};
 use super::target::Target;
 use super::unreplayed::{Unreplayed, keep_file};
 use super::{FILE_NAMES, Journal, live_files, mount, sync_together, volume};
@@ -24,6 +25,7 @@ impl Journal {
     /// the evidence is removed.
     pub(crate) fn replay(
         &self,
+        threads: usize,
         clean_shutdown: bool,
         log_starts: &OffsetCheckpoint,
         on_damage: impl FnOnce() -> Result<(), StorageError>,
@@ -33,7 +35,7 @@ impl Journal {
         // Its space is for the appends that the segments lack.
         remove_if_present(&log_dir.join(RESERVE_FILE))?;
         let is_complete = self
-            .restore(&contents, clean_shutdown, log_starts)
+            .restore(&contents, threads, clean_shutdown, log_starts)
             .inspect_err(|error| explain_if_full(log_dir, &contents, error))?;
         for path in &contents.corrupt_files {
             tracing::warn!(path = %path.display(), "part of the journal is torn, corrupt or missing");
@@ -85,7 +87,7 @@ impl Journal {
         }
         for (index, moved) in moved.iter().enumerate().filter(|(_, moved)| !moved.is_empty()) {
             on_found(index);
-            let (mut segments, mut restored) = (Segments::new(others[index]), moved.clone());
+            let (segments, mut restored) = (Segments::new(others[index]), moved.clone());
             for_each_part(&files, |log, entries| {
                 if moved.contains(log) && !segments.write(log, entries)?.is_empty() {
                     restored.remove(log);
@@ -102,18 +104,15 @@ impl Journal {
     fn restore(
         &self,
         contents: &JournalContents,
+        threads: usize,
         clean_shutdown: bool,
         log_starts: &OffsetCheckpoint,
     ) -> Result<bool, StorageError> {
         let replayed_elsewhere = std::mem::take(&mut *self.replayed_elsewhere.lock());
-        let (mut segments, mut unreplayed) = (Segments::new(&self.log_dir), Unreplayed::new(&self.log_dir));
+        let (segments, mut unreplayed) = (Segments::new(&self.log_dir), Unreplayed::new(&self.log_dir));
         // The number of each log's entries that are set aside. `None` for a deleted log.
         let mut misfits: BTreeMap<String, Option<usize>> = BTreeMap::new();
-        for_each_part(&contents.files, |log, entries| {
-            if replayed_elsewhere.contains(log) {
-                return Ok(());
-            }
-            let mut left = segments.write(log, entries)?;
+        let mut set_aside = |log: &str, mut left: Vec<&Entry>| {
             // A deletion on a full disk cannot cancel its entries.
             let log_start_offset = || log.parse().ok().and_then(|name| log_starts.get(&name)).unwrap_or_default();
             left.retain(|entry| log_start_offset() < entry.offsets.end);
@@ -127,6 +126,11 @@ impl Journal {
             let Some(Some(count)) = misfits.get_mut(log) else { return Ok(()) };
             *count += left.len();
             left.into_iter().try_for_each(|entry| unreplayed.push(log, entry))
+        };
+        for_each_window(&contents.files, |mut parts| {
+            parts.retain(|(log, _)| !replayed_elsewhere.contains(log));
+            let left = segments.write_parts(&parts, threads)?;
+            parts.iter().zip(left).try_for_each(|((log, _), left)| set_aside(log, left))
         })?;
         misfits.retain(|_, count| count.is_some());
         for (partition, entries) in &misfits {
@@ -156,38 +160,55 @@ impl Journal {
 /// The segments of one log directory that a replay writes to.
 struct Segments<'a> {
     log_dir: &'a Path,
-    /// By log, topic id and base offset. `None` for one that does not exist.
-    targets: BTreeMap<(String, TopicId, Offset), Option<Target>>,
+    /// By log, topic id and base offset. `None` for one that does not exist. A thread takes out the one that it writes to.
+    targets: Mutex<BTreeMap<TargetKey, Option<Target>>>,
 }
+
+type TargetKey = (String, TopicId, Offset);
 
 impl<'a> Segments<'a> {
     const fn new(log_dir: &'a Path) -> Self {
-        Self { log_dir, targets: BTreeMap::new() }
+        Self { log_dir, targets: Mutex::new(BTreeMap::new()) }
+    }
+
+    /// [`Segments::write`] for parts of different logs, on several threads. The results are in their order.
+    fn write_parts<'e>(&self, parts: &'e [Part], threads: usize) -> Result<Vec<Vec<&'e Entry>>, StorageError> {
+        let mut left = vec![Vec::new(); parts.len()];
+        let write = |((log, entries), left): (&'e Part, &mut Vec<&'e Entry>)| {
+            *left = self.write(log, entries)?;
+            Ok(())
+        };
+        thread::try_for_each(threads, parts.iter().zip(&mut left), write, || {}).map(|()| left)
     }
 
     /// Writes the next entries of a log, and returns those that do not fit.
-    fn write<'e>(&mut self, log: &str, entries: &'e [Entry]) -> Result<Vec<&'e Entry>, StorageError> {
+    fn write<'e>(&self, log: &str, entries: &'e [Entry]) -> Result<Vec<&'e Entry>, StorageError> {
         let mut left = Vec::new();
         for run in runs(entries) {
-            if !self.target(log, &run[0])?.map_or(Ok(false), |target| target.write(run))? {
+            if !self.write_run(log, run)? {
                 left.extend(run);
             }
         }
         Ok(left)
     }
 
-    fn target(&mut self, log: &str, entry: &Entry) -> Result<Option<&mut Target>, StorageError> {
-        let key = (log.to_owned(), entry.topic_id, entry.segment_base_offset);
-        if !self.targets.contains_key(&key) {
-            let directory = self.log_dir.join(log);
-            let target = if is_log_of(&directory, entry.topic_id)? { Target::open(&directory, entry)? } else { None };
-            self.targets.insert(key.clone(), target);
-        }
-        Ok(self.targets.get_mut(&key).and_then(Option::as_mut))
+    /// Returns whether the entries fit.
+    fn write_run(&self, log: &str, run: &[Entry]) -> Result<bool, StorageError> {
+        let key = (log.to_owned(), run[0].topic_id, run[0].segment_base_offset);
+        let known = self.targets.lock().remove(&key);
+        let mut target = known.map_or_else(|| self.open(log, &run[0]), Ok)?;
+        let fits = target.as_mut().map_or(Ok(false), |target| target.write(run))?;
+        self.targets.lock().insert(key, target);
+        Ok(fits)
+    }
+
+    fn open(&self, log: &str, first: &Entry) -> Result<Option<Target>, StorageError> {
+        let directory = self.log_dir.join(log);
+        if is_log_of(&directory, first.topic_id)? { Target::open(&directory, first) } else { Ok(None) }
     }
 
     fn sync(self) -> Result<(), StorageError> {
-        let targets: Vec<_> = self.targets.into_values().flatten().collect();
+        let targets: Vec<_> = self.targets.into_inner().into_values().flatten().collect();
         if !targets.is_empty() {
             tracing::info!(log_dir = %self.log_dir.display(), segments = targets.len(), "replayed the journal");
         }

@@ -93,7 +93,8 @@ impl LogDir {
         let log_dir = Arc::clone(self);
         let found = task::blocking(move || {
             log_dir.begin_loading()?;
-            log_dir.journal.replay(clean_shutdown, &log_dir.log_start_offsets, || log_dir.record_damaged_journal())?;
+            let on_damage = || log_dir.record_damaged_journal();
+            log_dir.journal.replay(threads, clean_shutdown, &log_dir.log_start_offsets, on_damage)?;
             log_dir.exclude_older_releases(log_dir.journal.journal_dir().is_some())?;
             // This syncs the directory, and with it the removal of the journal.
             log_dir.find_partitions()

@@ -69,6 +69,11 @@ impl<'a> Scan<'a> {
     /// For a caller that needs little more than the headers. It reads ahead only where that is cheaper than a read for each.
     pub const fn for_headers(mut self) -> Self {
         self.skip_above = 1 << 10;
+        self.without_first_read_ahead()
+    }
+
+    /// For a caller that may not need the records of the first batch.
+    pub const fn without_first_read_ahead(mut self) -> Self {
         self.skipping = true;
         self
     }

@@ -44,7 +44,7 @@ impl Recovery<'_> {
         self.adopt_checkpointed_epochs_below(end_offset);
         self.report.indexes_rebuilt += 1;
         let size = segment.size();
-        let mut scan = segment.scan(start, size, Scan::LONG).in_order_from(end_offset);
+        let mut scan = segment.scan(start, size, Scan::LONG).without_first_read_ahead().in_order_from(end_offset);
         // Only the next segment's base offset can confirm the offsets of the last batch.
         let latest_end = next.filter(|next| self.was_flushed(next.plus(-1)));
         let mut valid_end = start;
@@ -63,7 +63,8 @@ impl Recovery<'_> {
             if !is_in_order {
                 break;
             }
-            if scan.crc_is_valid(&batch)? {
+            let is_anchor = anchor.is_some() && batch.position == start;
+            if is_anchor || scan.crc_is_valid(&batch)? {
                 indexes.index_batch(batch.position, header)?;
                 self.recover_epoch(segment, end_offset, &batch)?;
                 self.verified.push(segment, batch);
