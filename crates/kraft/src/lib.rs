@@ -14,6 +14,7 @@ mod internal_logs;
 mod records;
 mod refusal;
 mod replay;
+pub mod returning;
 mod state;
 #[cfg(test)]
 mod tests;

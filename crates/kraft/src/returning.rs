@@ -1,0 +1,28 @@
+//! The decisions of a return to Apache Kafka (ADR 33).
+
+mod release;
+
+use std::collections::BTreeSet;
+use std::fmt::Display;
+
+pub use release::{Release, UnknownRelease};
+
+/// What the operator must know. Each entry is a sentence without its final full stop.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Findings {
+    /// What does not carry over, and where Kafka behaves differently.
+    pub notes: BTreeSet<String>,
+    /// What stops the return, each with its remedy.
+    pub refusals: BTreeSet<String>,
+}
+
+impl Findings {
+    pub fn note(&mut self, note: impl Display) {
+        self.notes.insert(note.to_string());
+    }
+
+    pub fn refuse(&mut self, refusal: impl Display) {
+        self.refusals.insert(refusal.to_string());
+    }
+}
