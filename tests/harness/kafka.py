@@ -79,6 +79,9 @@ class KafkaNode(Broker):
                                    *self.format_options, jars=self.jars)
             formatted = subprocess.run(command, capture_output=True, text=True, check=False)
             assert formatted.returncode == 0, formatted.stdout + formatted.stderr
+        self.launch(file)
+
+    def launch(self, file: Path) -> None:
         command = java_command("kafka.Kafka", str(file), jvm_options=self.jvm_options, jars=self.jars)
         with self.log_file.open("ab") as log:
             self.process = subprocess.Popen(
