@@ -125,10 +125,11 @@ class RunningConsumer:
         self.contradictions: list[str] = []
         self.errors: list[str] = []
         self.assigned: list[list[int]] = []
+        # With the consumer protocol, the broker has these settings.
+        timers = {} if "group.protocol" in settings else {"session.timeout.ms": 6_000, "heartbeat.interval.ms": 500}
         self.consumer = Consumer({
             "bootstrap.servers": bootstrap, "group.id": group, "auto.offset.reset": "earliest",
-            "session.timeout.ms": 6_000, "heartbeat.interval.ms": 500, "auto.commit.interval.ms": 500,
-            **EAGER, **settings,
+            "auto.commit.interval.ms": 500, **timers, **EAGER, **settings,
         })
         self.consumer.subscribe([topic], on_assign=self._assigned)
         self.stopping = threading.Event()

@@ -13,3 +13,9 @@ def start(new_cluster):
         return new_cluster(brokers, kind, **settings).start(240)
 
     return start_cluster
+
+
+@pytest.fixture
+def adopt(new_cluster):
+    """Makes a cluster that has taken over another's directories end with the test."""
+    return lambda cluster: new_cluster(0, lambda *_: cluster)

@@ -11,6 +11,7 @@ from confluent_kafka import Producer
 from mirroring import PROMOTE, follow, read, run, wait_message, wait_status
 
 from harness.processes import wait_for
+from harness.sasl import MODULES, add_listener
 
 PAYMENT = {"account": 7, "cents": 125000}
 
@@ -125,6 +126,42 @@ def test_a_registry_that_the_mirror_may_not_see_needs_the_flag(start, tmp_path):
     run(target, "mirror update m --leave-behind schemas")
     run(target, PROMOTE)
     assert len(read(target, "plain")) == 23
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("may_describe_cluster", [False, True])
+def test_a_key_for_some_topics_needs_no_right_on_a_registry_that_does_not_exist(start, tmp_path, may_describe_cluster):
+    source = start(sasl_enabled_mechanisms="PLAIN", super_users="User:ANONYMOUS",
+                   authorizer_class_name="org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+    target = start(vltava_schema_registry_listener="127.0.0.1:0")
+    (broker,) = source.brokers
+    broker.stop()
+    port = add_listener(broker, "KEYS")
+    login = f'{MODULES}.plain.PlainLoginModule required username="key" password="secret" user_key="secret";'
+    broker.settings["listener.name.keys.plain.sasl.jaas.config"] = login
+    source.start()
+    key = tmp_path / "key.properties"
+    key.write_text(f"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config={login}\n")
+    records = {"times": (1_790_000_000_000).to_bytes(8), "payments": b"\0\0\1\x86\xa1of another registry"}
+    producer = Producer({"bootstrap.servers": source.bootstrap})
+    for topic, value in records.items():
+        producer.produce(topic, value, partition=0)
+        run(source, f"acls allow key all --topic {topic}")
+    assert producer.flush(30) == 0
+    if may_describe_cluster:
+        run(source, "acls allow key describe --cluster")
+
+    created = run(target, f"mirror create m --source 127.0.0.1:{port} --source-config {key}")
+    for topic in records:
+        wait_status(target, topic, end_offset=1)
+    said = created.stdout + created.stderr
+    assert "_schemas" not in said and "times: " not in said
+    assert ("payments: its records seem to have schema ids" in said) != may_describe_cluster
+    if may_describe_cluster:
+        run(target, PROMOTE)
+    else:
+        assert "--leave-behind schemas" in run(target, PROMOTE, 1).stderr
+        run(target, f"{PROMOTE} --leave-behind schemas")
 
 
 @pytest.mark.long

@@ -165,6 +165,9 @@ class ShareGroup:
 class Member:
     """A share session for one partition, on its own connection to the leader."""
 
+    #: Of its requests. Kafka 4.1 has only version 1.
+    version = 2
+
     def __init__(self, group: ShareGroup, partition: int) -> None:
         self.group, self.partition, self.id, self.epoch = group, partition, str(uuid.uuid4()), OPEN
         self.endpoint = connect(group.cluster, group.cluster.leader(group.name, partition))
@@ -206,7 +209,7 @@ class Member:
 
     def _send(self, api: str, batches: list[Message], fields: Message) -> Message:
         partitions = [{"PartitionIndex": self.partition, "AcknowledgementBatches": batches}]
-        response = self.endpoint.call(api, 2, **{
+        response = self.endpoint.call(api, self.version, **{
             "GroupId": self.group.name, "MemberId": self.id, "ShareSessionEpoch": self.epoch,
             "ClientId": self.group.name, "Topics": [{"TopicId": self.group.topic_id, "Partitions": partitions}],
         } | fields)

@@ -9,7 +9,8 @@
 pub mod codec;
 #[doc(hidden)]
 pub mod consumer_group;
-mod flexible;
+#[doc(hidden)]
+pub mod flexible;
 #[doc(hidden)]
 pub mod share_group;
 #[doc(hidden)]

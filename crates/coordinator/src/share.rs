@@ -8,6 +8,7 @@ mod acquire;
 mod dead_letters;
 mod pages;
 mod partition;
+mod portable;
 mod runs;
 mod snapshot;
 #[cfg(test)]
@@ -25,6 +26,8 @@ pub use dead_letters::{Cause, DeadLetter, DeadLetterBatch, Source};
 pub use pages::Page;
 pub(crate) use pages::{PagedState, Pages};
 pub use partition::SharePartition;
+#[doc(hidden)]
+pub use portable::UnfinishedRange;
 pub use snapshot::{Snapshot, Summary};
 pub(crate) use update::Update;
 

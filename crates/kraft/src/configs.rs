@@ -11,10 +11,10 @@ use crate::state::TOPIC_RESOURCE;
 use crate::{KafkaMetadata, Refusal, Unsupported};
 
 pub(crate) const BROKER_RESOURCE: i8 = 4;
-const CLIENT_METRICS_RESOURCE: i8 = 16;
-const GROUP_RESOURCE: i8 = 32;
+pub(crate) const CLIENT_METRICS_RESOURCE: i8 = 16;
+pub(crate) const GROUP_RESOURCE: i8 = 32;
 
-const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+pub(crate) const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 const SEGMENT_BYTES: &str = "segment.bytes";
 const MIN_SEGMENT_BYTES: i64 = 1 << 20;
 

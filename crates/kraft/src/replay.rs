@@ -34,6 +34,8 @@ pub struct LogEnd {
 #[derive(Debug, Default)]
 pub struct Replay {
     metadata: KafkaMetadata,
+    /// Of the last batch. The end of the metadata takes it only once it is confirmed.
+    last_epoch: i32,
     /// The records of the open transaction.
     transaction: Option<Vec<Record>>,
 }
@@ -53,6 +55,7 @@ impl Replay {
             replay.metadata = KafkaMetadata { voters: replay.metadata.voters, ..KafkaMetadata::default() };
         }
         replay.metadata.end = end;
+        replay.last_epoch = end.epoch;
         Ok(replay)
     }
 
@@ -74,13 +77,16 @@ impl Replay {
             let end_offset = end_offset.filter(|_| view.header.base_offset.value() == next_offset);
             let offset = end_offset.ok_or(Damage::Discontinued(next_offset))?;
             if end.offset < offset {
-                let begins_epoch = end.epoch < epoch && view.header.is_control();
-                if !(begins_epoch || epoch == end.epoch) {
+                if epoch < self.last_epoch {
                     return Err(Damage::Discontinued(end.offset).into());
                 }
                 // Older releases may end a snapshot inside a batch.
                 self.apply_batch(segment, &view, end.offset)?;
-                self.metadata.end = LogEnd { epoch, offset };
+                // Kafka 3.5 may write an epoch's first records ahead of its leader change. If they end the log, their
+                // epoch may also be damage, which must not make this log the most recent one.
+                let is_confirmed = view.header.is_control() || epoch == self.last_epoch;
+                self.metadata.end = LogEnd { epoch: if is_confirmed { epoch } else { end.epoch }, offset };
+                self.last_epoch = epoch;
             }
             (next_offset, position) = (offset, view.position + view.bytes.len());
         }

@@ -1,11 +1,26 @@
-//! The decisions of a return to Apache Kafka (ADR 33).
+//! The decisions of a return to Apache Kafka (ADR 32).
 
+mod checks;
+pub mod configs;
+mod node;
+mod plan;
+pub mod queues;
+mod refusal;
 mod release;
+pub mod settings;
+mod snapshot;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
+pub use checks::{check_cluster, check_logs, check_stop};
+pub use node::{Log, Node};
+pub use plan::{Append, Plan, Stopped, metadata_end};
+pub use refusal::Refusal;
 pub use release::{Release, UnknownRelease};
+pub use vltava_coordinator::records::LogRecord;
 
 /// What the operator must know. Each entry is a sentence without its final full stop.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

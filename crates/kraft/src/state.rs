@@ -12,6 +12,9 @@ use crate::{Damage, LogEnd};
 /// The code of a topic among the resources with configs.
 pub(crate) const TOPIC_RESOURCE: i8 = 2;
 
+/// 4.0-IV0.
+const FIRST_LEVEL_OF_KAFKA_4: i16 = 22;
+
 /// What one node's copy of the metadata log says.
 #[derive(Debug, Default)]
 pub struct KafkaMetadata {
@@ -40,6 +43,12 @@ impl KafkaMetadata {
     #[must_use]
     pub const fn end(&self) -> LogEnd {
         self.end
+    }
+
+    /// Whether the cluster's `metadata.version` is one of Kafka 3. A later release may still be running it.
+    #[must_use]
+    pub fn is_of_kafka_3(&self) -> bool {
+        self.features.get("metadata.version").is_none_or(|level| *level < FIRST_LEVEL_OF_KAFKA_4)
     }
 
     /// The voters of a dynamic quorum, each with its address on `listener` or else its first one. Empty for a static quorum.

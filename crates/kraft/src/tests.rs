@@ -75,6 +75,11 @@ impl File {
         self.push(batch)
     }
 
+    fn in_epoch(mut self, epoch: i32) -> Self {
+        self.end.epoch = epoch;
+        self
+    }
+
     fn builder(&self) -> BatchBuilder {
         BatchBuilder::new().base_offset(Offset(self.end.offset)).leader_epoch(LeaderEpoch(self.end.epoch))
     }
@@ -176,6 +181,30 @@ fn a_torn_last_write_is_dropped_but_damage_before_it_is_refused() {
         damaged.bytes[position] ^= 0x10;
         assert!(matches!(damaged.read(), Err(Refusal::Damaged(_))), "{position}");
     }
+}
+
+#[test]
+fn an_epoch_may_begin_ahead_of_its_leader_change() {
+    let first = File::at(0).in_epoch(12).with([feature("metadata.version", 11)]).control(LEADER_CHANGE, &[]);
+    assert_eq!(first.read().expect("valid").end(), LogEnd { epoch: 12, offset: 2 });
+    let later = first.in_epoch(14).with([topic("t", 1), partition(1, &[])]).control(LEADER_CHANGE, &[]);
+    assert_eq!(later.import(&[]), "t");
+    assert_eq!(later.read().expect("valid").end(), LogEnd { epoch: 14, offset: 5 });
+}
+
+#[test]
+fn an_epoch_that_only_the_last_records_have_does_not_make_a_log_more_recent() {
+    let log = File::formed().in_epoch(9).with([topic("last", 2)]);
+    assert_eq!(log.import(&[]), "last t");
+    assert_eq!(log.read().expect("valid").end(), LogEnd { epoch: 1, offset: 5 });
+    assert!(matches!(log.in_epoch(1).with([topic("after", 3)]).read(), Err(Refusal::Damaged(_))));
+}
+
+#[test]
+fn the_metadata_version_tells_kafka_3_from_kafka_4() {
+    let is_of_kafka_3 =
+        |level| File::formed().with([feature("metadata.version", level)]).read().unwrap().is_of_kafka_3();
+    assert_eq!([21, 22].map(is_of_kafka_3), [true, false]);
 }
 
 #[test]

@@ -235,7 +235,10 @@ async fn check_schemas(link: &Link, source: &mut Source, responses: Responses) -
         if let Some(data) = result.as_ref().ok().filter(|data| wanted.has_unchecked_records(data)) {
             let conflict = match &conflicts {
                 Some(conflicts) => conflicts.get(wanted.partition.topic_name()).map(String::as_str),
-                None => hidden::has_schema_id(data.records.clone().unwrap_or_default()).await.then_some(hidden::REASON),
+                None => {
+                    let records = data.records.clone().unwrap_or_default();
+                    hidden::has_schema_id(records, hidden::Presence::Present).await.then_some(hidden::REASON)
+                }
             };
             if let Some(reason) = conflict {
                 wanted.partition.hold(format!("{reason}; {}", schemas::ADVICE));

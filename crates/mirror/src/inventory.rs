@@ -14,7 +14,7 @@ use vltava_metadata::configs::ConfigSource;
 
 use crate::link::Link;
 use crate::node::Node;
-use crate::schemas::hidden;
+use crate::schemas::hidden::{self, Presence};
 use crate::security::{quota_name, wanted_acls};
 use crate::source::{Source, check};
 use crate::topics::{BROKER_TOPICS, Selection, some};
@@ -70,7 +70,7 @@ impl Inventory<'_> {
         }
         if !self.selection.metadata.contains_key(SCHEMAS_TOPIC) {
             let topics = Vec::from_iter(self.survey.topics.keys().filter_map(|it| self.selection.metadata.get(it)));
-            let users = hidden::users(self.node, self.source, &topics).await?;
+            let users = hidden::users(self.node, self.source, &topics, &[Presence::Present, Presence::Unknown]).await?;
             found.extend(users.iter().map(|(topic, why)| Omission::noticed(Kind::Schemas, format!("{topic}: {why}"))));
         }
         Ok(found)

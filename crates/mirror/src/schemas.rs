@@ -25,6 +25,7 @@ use vltava_types::{ErrorCode, LeaderEpoch, Offset, TopicId};
 use crate::batches::{self, Batch};
 use crate::node::{Node, leaves_behind};
 use crate::partition::READ_BYTES;
+use crate::schemas::hidden::Presence;
 use crate::source::Source;
 use crate::source::partitions::{FetchLimits, routes};
 
@@ -124,8 +125,8 @@ pub async fn judge(
     })
 }
 
-/// Those of a mirror's topics whose records must not be copied now, with the reasons. `None` if the source hides its
-/// registry, so that only the records can tell.
+/// Those of a mirror's topics whose records must not be copied now, with the reasons. `None` if the source has a registry
+/// and hides it, so that only the records can tell.
 pub async fn conflicts(
     node: &Node,
     mirror: &str,
@@ -147,7 +148,8 @@ pub async fn conflicts(
         return Ok(Some(BTreeMap::new()));
     };
     if hidden::is_hidden(&registry) {
-        return Ok(None);
+        let is_present = hidden::presence(source).await == Presence::Present;
+        return Ok(if is_present { None } else { Some(BTreeMap::new()) });
     }
     if read(source, &registry).await.is_ok() && topics.iter().all(|it| source.subjects.safe_topics.contains(*it)) {
         return Ok(Some(BTreeMap::new()));

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::Instant;
 use vltava_admin_messages::mirrors::Failure;
 use vltava_client::messages::{METADATA_VERSION, broker_addresses, metadata_request};
 use vltava_client::pool::Pool;
@@ -20,6 +21,7 @@ use vltava_protocol::versions::ApiKey;
 use vltava_types::{ErrorCode, HostPort};
 
 use crate::schemas::Subjects;
+use crate::schemas::hidden::Presence;
 
 /// For the connection, the handshake and the login together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
@@ -34,6 +36,8 @@ pub struct Source {
     pub brokers: BTreeMap<i32, String>,
     pub cluster_id: String,
     pub subjects: Subjects,
+    /// With the time of the last check.
+    pub hidden_registry: Option<(Presence, Instant)>,
     /// Dropped when a connection fails, so that the next one reads renewed key stores.
     security: Option<(Options, Security)>,
     peers: Pool<String>,
@@ -45,7 +49,16 @@ impl Source {
     pub fn new(settings: impl Into<Arc<MirrorSettings>>) -> Self {
         let (brokers, cluster_id, subjects, preferred) = Default::default();
         let peers = Pool::new(1, Duration::MAX);
-        Self { settings: settings.into(), brokers, cluster_id, subjects, security: None, peers, preferred }
+        Self {
+            settings: settings.into(),
+            brokers,
+            cluster_id,
+            subjects,
+            hidden_registry: None,
+            security: None,
+            peers,
+            preferred,
+        }
     }
 
     /// A client of the same brokers with connections of its own.

@@ -146,7 +146,8 @@ pub async fn select(
         }
     } else if !metadata.contains_key(SCHEMAS_TOPIC) && !leaves_schemas {
         let new = Vec::from_iter(names.iter().filter(|it| image.topic_id(it).is_none()).map(|it| &metadata[*it]));
-        selection.unsafe_schemas = schemas::hidden::users(node, source, &new).await?;
+        selection.unsafe_schemas =
+            schemas::hidden::users(node, source, &new, &[schemas::hidden::Presence::Present]).await?;
     }
     // At level 1 nobody could agree to leave the schemas behind.
     if !leaves_schemas && check_level_2(&image).is_ok() {

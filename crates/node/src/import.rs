@@ -14,7 +14,6 @@ mod answers;
 mod comparison;
 mod empty_node;
 mod examination;
-mod questions;
 mod rendezvous;
 
 use std::collections::BTreeSet;
@@ -33,6 +32,7 @@ use vltava_storage::import::{KafkaDirectory, KafkaLock, LinkPlan, Stage};
 use vltava_storage::{MetaProperties, StorageError, Survey};
 use vltava_types::{BrokerEpoch, IncarnationId};
 
+use super::exchange::questions;
 use super::{initial_users, preflight, quorum_config, stopped};
 pub use examination::Examination;
 use rendezvous::Rendezvous;
@@ -54,7 +54,7 @@ pub async fn run_if_requested(config: &BrokerConfig) -> anyhow::Result<()> {
         Ok(min_insync_replicas) => task::blocking(move || take_over(&examination, min_insync_replicas)).await,
         Err(error) => Err(error),
     };
-    rendezvous.close().await;
+    rendezvous.exchange.close().await;
     outcome
 }
 
@@ -62,10 +62,13 @@ pub async fn run_if_requested(config: &BrokerConfig) -> anyhow::Result<()> {
 pub fn directories(config: &BrokerConfig) -> anyhow::Result<Vec<KafkaDirectory>> {
     let mut found = vec![];
     for path in paths(config) {
+        let is_log_dir = config.roles.broker && config.log_dirs.contains(path);
+        KafkaDirectory::check_access(path, is_log_dir)?;
         let survey = Survey::of(path)
             .with_context(|| format!("cannot use {}; repair it, or remove it from the settings", path.display()))?;
+        preflight::check_no_interrupted_return(path, &survey)?;
         if survey.is_apache_kafka || survey.import_stage.is_some() {
-            found.push(KafkaDirectory::new(path, config.roles.broker && config.log_dirs.contains(path))?);
+            found.push(KafkaDirectory::new(path, is_log_dir)?);
         }
     }
     found.sort_by_key(|directory| directory.path() == config.metadata_log_dir);

@@ -44,7 +44,7 @@ impl KafkaOriginals {
         let mebibytes = self.0.lock().map(|bytes| bytes.div_ceil(1 << 20))?;
         Some(Problem::warning(
             format!("keeps Kafka's files for a revert, which hold {mebibytes} MiB that no log uses"),
-            "Retention and compaction free none of their space. Once you will not return to Kafka, run \
+            "Retention and compaction free none of their space. Once you will not revert the import, run \
              `vltava import-kafka --finalize` on that node, with its settings.",
         ))
     }

@@ -11,6 +11,8 @@
 pub mod build;
 mod directories;
 pub mod events;
+#[cfg(feature = "import")]
+mod exchange;
 mod feature_levels;
 mod idle;
 #[cfg(feature = "import")]
@@ -25,6 +27,8 @@ mod preflight;
 mod quorum_contact;
 mod quorum_controller;
 mod reporter;
+#[cfg(feature = "import")]
+pub mod returning;
 mod setup;
 mod spare_controller;
 mod stopped;
@@ -53,6 +57,7 @@ use vltava_host::task::{JoinHandle, critical};
 use vltava_host::{net, random, task};
 use vltava_metadata::Endpoint;
 use vltava_metadata::controller::{self, ControllerConfig};
+use vltava_peer::gate::Gate;
 use vltava_peer::server::{Acceptor, Routes};
 use vltava_peer::{Plane, callback, disks, positions, promises, replica, reports, server, shares, transactions};
 use vltava_quorum::{Handle, QuorumConfig};
@@ -382,11 +387,7 @@ async fn listen_for_nodes(
     let mut tasks = Vec::new();
     for NodeListener { name, bind, .. } in config.node_listeners() {
         let Some(bind) = bind.filter(|_| config.listener(&name).is_none()) else { continue };
-        let host = if bind.host.is_empty() { "0.0.0.0" } else { &bind.host };
-        let socket = net::bind(host, bind.port)
-            .await
-            .with_context(|| format!("cannot bind listener {name} to {}", bind.bind_address()))?;
-        let gate = security.gate(&name, acceptor.clone()).expect("a bound node listener has a gate");
+        let (gate, socket) = bind_for_nodes(security, acceptor, &name, &bind).await?;
         let (clients, listener) = (Arc::clone(clients), Arc::clone(security.listener(&name).expect("it has a gate")));
         let accepting = gate.accept_nodes_and(socket, |connection, from| async move {
             clients.serve(&listener, connection, from).await
@@ -394,6 +395,19 @@ async fn listen_for_nodes(
         tasks.push(task::spawn(critical("listener for other nodes", accepting)));
     }
     Ok(tasks)
+}
+
+async fn bind_for_nodes(
+    security: &Security,
+    acceptor: &Acceptor,
+    name: &str,
+    address: &HostPort,
+) -> anyhow::Result<(Gate, net::TcpListener)> {
+    let host = if address.host.is_empty() { "0.0.0.0" } else { &address.host };
+    let socket = net::bind(host, address.port)
+        .await
+        .with_context(|| format!("cannot bind listener {name} to {}", address.bind_address()))?;
+    Ok((security.gate(name, acceptor.clone()).expect("a bound node listener has a gate"), socket))
 }
 
 /// Opens the listeners to clients once the controller has seen the broker catch up. Until then the broker has the

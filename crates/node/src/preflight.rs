@@ -12,7 +12,8 @@ use vltava_host::fs;
 use vltava_host::log::{info, warn};
 use vltava_metadata::features::SupportedFeatures;
 use vltava_storage::import::{ImportError, Stage};
-use vltava_storage::{LastJournalDir, METADATA_TOPIC_DIRECTORY, Survey};
+use vltava_storage::returning::ReturnStage;
+use vltava_storage::{AccessDenied, LastJournalDir, METADATA_TOPIC_DIRECTORY, Survey};
 
 /// What the directories hold.
 pub struct Layout {
@@ -29,6 +30,7 @@ pub fn check(config: &BrokerConfig) -> anyhow::Result<Layout> {
         check_journal_dir(config)?;
     }
     let paths: BTreeSet<&PathBuf> = config.log_dirs.iter().chain([&config.metadata_log_dir]).collect();
+    check_access(&paths)?;
     let (mut with_metadata, mut with_partitions, mut unreadable) = (vec![], None, None);
     // The node's other directories may be Kafka's meanwhile, which calls for different advice.
     paths.iter().try_for_each(|path| check_no_interrupted_import(path, Stage::of(path).ok().flatten()))?;
@@ -66,6 +68,14 @@ pub fn check(config: &BrokerConfig) -> anyhow::Result<Layout> {
     }
     let metadata_log_dir = choose_metadata_log(config, &with_metadata)?.to_owned();
     Ok(Layout { metadata_log_dir, has_partitions: with_partitions.is_some(), imported })
+}
+
+/// A node may run without some of its directories, so this fails only if all of them are closed to its user.
+fn check_access(paths: &BTreeSet<&PathBuf>) -> anyhow::Result<()> {
+    let denials = Vec::from_iter(paths.iter().filter_map(|path| Some(AccessDenied::check(path).err()?.to_string())));
+    ensure!(denials.len() < paths.len(), "{}", denials.join(".\n"));
+    denials.iter().for_each(|denial| warn!("{denial}"));
+    Ok(())
 }
 
 /// Whether the file system takes names that differ only by case for one, as macOS's does. The directory must be locked.
@@ -138,6 +148,15 @@ fn check_no_interrupted_import(path: &Path, stage: Option<Stage>) -> anyhow::Res
     }
 }
 
+pub fn check_no_interrupted_return(path: &Path, survey: &Survey) -> anyhow::Result<()> {
+    ensure!(
+        matches!(survey.return_stage, None | Some(ReturnStage::Returned)),
+        "`vltava return-to-kafka` was interrupted in {}; run it again on all nodes, or run it with --undo",
+        path.display()
+    );
+    Ok(())
+}
+
 /// Refuses the directories of a Kafka broker that still uses ZooKeeper. One that has migrated has a metadata log, and
 /// settings for KRaft.
 pub fn check_no_zookeeper_broker(config: &BrokerConfig) -> Result<(), ImportError> {
@@ -159,7 +178,14 @@ pub fn is_set_for_zookeeper(config: &BrokerConfig) -> bool {
 
 pub fn check_format(path: &Path, survey: &Survey) -> anyhow::Result<()> {
     check_no_interrupted_import(path, survey.import_stage)?;
+    check_no_interrupted_return(path, survey)?;
     let path = path.display();
+    ensure!(
+        survey.return_stage.is_none(),
+        "{path} belongs to Apache Kafka since `vltava return-to-kafka`; nothing was changed. If Kafka has not started, \
+         run that command with --undo on all nodes. Otherwise start all nodes with vltava.import.kafka=true \
+         (KAFKA_VLTAVA_IMPORT_KAFKA=true); see docs/start/import.md"
+    );
     ensure!(
         !survey.is_apache_kafka,
         "{path} belongs to Apache Kafka; nothing was changed. To take over the stopped cluster, start all its nodes with \

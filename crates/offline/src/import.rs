@@ -2,8 +2,10 @@
 //!
 //! The import itself is part of `serve`.
 
+mod advice;
 mod changes;
 mod check;
+mod logins;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -15,9 +17,11 @@ use vltava_broker::config::BrokerConfig;
 use vltava_cli::console::Console;
 use vltava_metadata::{ClusterImage, MetadataRecord};
 use vltava_node::import::{self, Examination};
+use vltava_security::sasl::JaasFile;
 use vltava_storage::import::Stage;
 
-use vltava_server::settings;
+use changes::Properties;
+use vltava_server::{logging, settings};
 
 #[derive(Args)]
 #[command(group = ArgGroup::new("action").required(true))]
@@ -42,15 +46,26 @@ pub struct ImportArguments {
     finalize: bool,
 }
 
+/// What the check has found.
+struct Findings {
+    refusals: BTreeSet<String>,
+    loses_logins: bool,
+}
+
 pub fn run(arguments: &ImportArguments, console: &mut Console<'_>) -> anyhow::Result<()> {
     let read = settings::read_from(arguments.file.as_deref(), &arguments.overrides);
     if arguments.check {
-        print_refusals(&check::refusals(read, console)?, console)?;
-        return Ok(console.line(READY)?);
+        let Findings { refusals, loses_logins } = check::run(read, console)?;
+        print_refusals(&refusals, console)?;
+        let verdict = if loses_logins { LOSES_LOGINS } else { READY };
+        return Ok(console.line(format_args!("Nothing was changed. {verdict} {UNSEEN}"))?);
     }
     let config = read?.config;
     if arguments.dry_run {
-        print_refusals(&preview(config, true, console)?, console)?;
+        let mut refusals = preview(config.clone(), true, console)?;
+        refusals.extend(settings_refusal(&config));
+        print_lost_logins(&config.properties, &config.properties, console)?;
+        print_refusals(&refusals, console)?;
         return Ok(console.line("Nothing was changed. To import, start every node with vltava.import.kafka=true.")?);
     }
     if arguments.revert {
@@ -77,8 +92,15 @@ pub fn run(arguments: &ImportArguments, console: &mut Console<'_>) -> anyhow::Re
     Ok(())
 }
 
-const READY: &str = "Nothing was changed. This node is ready for the switch, unless the service has its own `command:` or \
-                     `entrypoint:`. The check cannot see their settings; see \"A compose file\" in docs/start/import.md.";
+const READY: &str = "This node is ready for the switch,";
+const LOSES_LOGINS: &str = "Switch only when no client needs the logins that stop working. Nothing else is in the way,";
+const UNSEEN: &str = "unless the service has its own `command:` or `entrypoint:`. The check cannot see their settings; \
+                      see \"A compose file\" in docs/start/import.md.";
+
+const OLD_CLIENTS: &str = "Note: Kafka 3 serves old clients that stop working on Vltava, as on Kafka 4 (KIP-896), such as \
+                           those that send Produce below version 3 or Fetch below version 4. To find them, read Kafka's \
+                           metric kafka.network:type=RequestMetrics,name=RequestsPerSec by request and version; see \
+                           \"Clients that stop working\" in docs/start/import.md.";
 
 const REVERTED: &str = "This node's directories are Kafka's again, as of the switch. Later writes are not in them: no \
                         records, offsets, topics or other changes.\nRevert every node before you start Kafka, and restart \
@@ -113,11 +135,25 @@ fn preview(config: BrokerConfig, must_be_stopped: bool, console: &mut Console<'_
     let both = [&examination.local, &converted];
     let adjustments = both.iter().flat_map(|it| &it.adjustments).map(|adjustment| format!("Note: {adjustment}."));
     BTreeSet::from_iter(adjustments).into_iter().try_for_each(|line| console.line(line))?;
+    if examination.metadata.is_of_kafka_3() {
+        console.line(OLD_CLIENTS)?;
+    }
     let mut refusals = BTreeSet::from_iter(both.iter().flat_map(|it| &it.refusals).map(ToString::to_string));
     let running = must_be_stopped.then(|| examination.check_stopped().err()).flatten();
-    let errors = [running, import::check_settings(&examination.config).err()];
-    refusals.extend(errors.into_iter().flatten().map(|error| format!("{error:#}")));
+    refusals.extend(running.map(|error| format!("{error:#}")));
     Ok(refusals)
+}
+
+/// Why the node would not start. It also prints the start's warnings, such as of TLS versions that stay disabled.
+fn settings_refusal(config: &BrokerConfig) -> Option<String> {
+    logging::printing_warnings(|| import::check_settings(config)).err().map(|error| format!("{error:#}"))
+}
+
+/// Returns whether there are any.
+fn print_lost_logins(kafka: &Properties, ours: &Properties, console: &mut Console<'_>) -> anyhow::Result<bool> {
+    let lost = logins::lost(kafka, ours, &JaasFile::of_server());
+    lost.iter().try_for_each(|login| console.line(format_args!("Stops working: {login}.")))?;
+    Ok(!lost.is_empty())
 }
 
 /// Fails if there are any.

@@ -8,4 +8,5 @@
 pub mod import;
 pub mod log;
 pub mod quorum;
+pub mod returning;
 pub mod set_aside;

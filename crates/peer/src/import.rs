@@ -1,4 +1,4 @@
-//! The reports and questions that precede an import from Apache Kafka, over the control plane.
+//! The reports and questions that precede an import from Apache Kafka or a return to it, over the control plane.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use messages::{AnnounceResponse, PollRequest, PollResponse};
 pub use messages::{Announcement, Answer, Entry, EpochStart, Kind, OffsetRange, Question};
 
 /// Enough for a million entries or epochs.
-const MAX_MESSAGE_BYTES: usize = 32 << 20;
+pub const MAX_MESSAGE_BYTES: usize = 32 << 20;
 
 /// Enough for the largest message on a slow link. Pings detect a dead connection sooner.
 const POLL_TIMEOUT: Duration = Duration::from_mins(10);
@@ -33,6 +33,21 @@ impl Question {
     #[must_use]
     pub fn log(&self) -> Option<TopicPartition> {
         read_partition(&self.topic_id, self.partition).ok()
+    }
+}
+
+/// The messages of a return to Apache Kafka.
+pub mod returning {
+    pub use super::messages::return_step::Step;
+    pub use super::messages::{
+        Append, Conversion, CoordinatorRecord, Describe, Description, Introduction, LogDescription, Outcome, ReturnStep,
+    };
+
+    /// Whether a question or an answer can carry it.
+    #[must_use]
+    pub fn fits(message: &impl prost::Message) -> bool {
+        const ENVELOPE_BYTES: usize = 1 << 10;
+        message.encoded_len() + ENVELOPE_BYTES <= super::MAX_MESSAGE_BYTES
     }
 }
 

@@ -1,5 +1,6 @@
 //! Single files: their names, descriptors, buffered tails and locks, and the pace of background I/O.
 
+pub(crate) mod access;
 pub(crate) mod checked_file;
 pub(crate) mod import_stage;
 pub(crate) mod lazy_file;
@@ -7,6 +8,7 @@ pub(crate) mod lock;
 pub(crate) mod names;
 pub(crate) mod pacer;
 pub(crate) mod partition_name;
+pub(crate) mod return_stage;
 pub(crate) mod staged;
 pub(crate) mod tail;
 

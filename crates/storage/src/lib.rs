@@ -37,6 +37,7 @@ mod state;
 #[allow(deprecated)]
 pub use compat::{Rival, Throttle};
 pub use error::StorageError;
+pub use file::access::AccessDenied;
 pub use file::names::{METADATA_TOPIC_DIRECTORY, is_log_file};
 pub use file::pacer::{Job as PacedJob, Pacer};
 pub use file::partition_name::{ParsePartitionNameError, PartitionName};
@@ -65,6 +66,7 @@ pub use log_dir::stopped::{StoppedDirectory, StoppedLog};
 pub use log_dir::{HostedTopics, LoadFailure, LoadedLog, LogDir, Removal, Survey, UnsyncedLog, request_adoption};
 pub use offline::import;
 pub use offline::inspection::{Depth, Finding, Inspection, SegmentSummary, Severity, inspect};
+pub use offline::returning;
 pub use offline::salvage::{Salvage, SalvagedBatch};
 pub use segment::SegmentInfo;
 pub use segment::transaction_index::AbortedTransaction;

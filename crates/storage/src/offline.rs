@@ -2,4 +2,5 @@
 
 pub mod import;
 pub(crate) mod inspection;
+pub mod returning;
 pub(crate) mod salvage;

@@ -10,7 +10,7 @@ const TASKS: [(&str, &[&str]); 9] = [
     ("Configs and access", &["configs", "users", "acls", "quotas", "apply", "export"]),
     ("Find problems", &["doctor", "health", "events", "log-dirs", "log", "set-aside"]),
     ("Operate a cluster", &["brokers", "balancer", "reassign", "elect", "quorum", "features"]),
-    ("Migrate and restore", &["import-kafka", "mirror", "restore", "store"]),
+    ("Migrate and restore", &["import-kafka", "return-to-kafka", "mirror", "restore", "store"]),
     ("Connect", &["connect", "connect-standalone", "connect-distributed"]),
     ("Set up the command line", &["profile", "install-links", "completions", "man-pages"]),
 ];

@@ -16,7 +16,7 @@ use vltava_connect_commands as connect;
 use vltava_image::health::{self, HealthArguments};
 use vltava_image::{self as image, kubernetes};
 use vltava_offline::quorum::QuorumCommand;
-use vltava_offline::{import, log, set_aside};
+use vltava_offline::{import, log, returning, set_aside};
 use vltava_sandbox::cluster::{self, ClusterArguments};
 use vltava_sandbox::demo::{self, Demo};
 use vltava_server::serve::ServeArguments;
@@ -54,6 +54,10 @@ enum Command {
     ///
     /// The takeover itself happens when all nodes start with vltava.import.kafka=true.
     ImportKafka(import::ImportArguments),
+    /// Turn a stopped cluster's directories into Apache Kafka's, with all their records.
+    ///
+    /// Run it on all nodes together. It writes the properties file with which Kafka starts.
+    ReturnToKafka(returning::ReturnArguments),
     #[command(flatten)]
     Connect(connect::Command),
     /// Run a schema registry in a process of its own, as a client of a cluster.
@@ -113,6 +117,7 @@ fn main() -> ExitCode {
         }
         Command::Image(command) => return run_client(async |console| image::commands::run(command, console).await),
         Command::ImportKafka(arguments) => import::run(&arguments, &mut Console::of_process()),
+        Command::ReturnToKafka(arguments) => returning::run(&arguments, &mut Console::of_process()),
         Command::Health(arguments) => health::run(&arguments),
         Command::Cluster(arguments) => logging::init(None).and_then(|()| cluster::run(arguments)),
         Command::ClusterJanitor => cluster::temporary::run_janitor(),

@@ -17,8 +17,8 @@ use crate::share::{Page, Snapshot};
 const MEMBER_METADATA: i16 = 10;
 const GROUP_METADATA: i16 = 11;
 const CURRENT_ASSIGNMENT: i16 = 14;
-const SHARE_PARTITION: i16 = 0x564c;
-const SHARE_PAGE: i16 = 0x564d;
+pub const SHARE_PARTITION: i16 = 0x564c;
+pub const SHARE_PAGE: i16 = 0x564d;
 
 /// A record of one group. The string is a member id; `None` is a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,7 +82,8 @@ impl ShareGroupRecord {
         Ok(Some((group_id?, decoded)))
     }
 
-    pub(crate) fn encode(&self, group_id: &str) -> LogRecord {
+    #[must_use]
+    pub fn encode(&self, group_id: &str) -> LogRecord {
         let (kind, value) = match self {
             Self::Group(value) => (GROUP_METADATA, value.as_ref().map(encode_value)),
             Self::Member(_, value) => (MEMBER_METADATA, value.as_ref().map(encode_value)),
@@ -106,11 +107,11 @@ impl ShareGroupRecord {
     }
 }
 
-fn read_partition(key: &mut Reader<'_>) -> Result<TopicPartition, RecordError> {
+pub fn read_partition(key: &mut Reader<'_>) -> Result<TopicPartition, RecordError> {
     Ok(TopicPartition { topic_id: TopicId(Uuid(key.array()?)), partition: PartitionIndex(key.i32()?) })
 }
 
-fn put_partition(key: &mut Vec<u8>, id: TopicPartition) {
+pub fn put_partition(key: &mut Vec<u8>, id: TopicPartition) {
     key.put_slice(&id.topic_id.0.0);
     key.put_i32(id.partition.value());
 }

@@ -17,6 +17,7 @@ pub(super) const MOVED: &[(&str, &str)] = &[
     ("vltava_node::events", "vltava::node::events"),
     ("vltava_node::events::file", "vltava::node::events::file"),
     ("vltava_node::feature_levels", "vltava::node::feature_levels"),
+    ("vltava_node::exchange", "vltava::node::import::rendezvous"),
     ("vltava_node::import", "vltava::node::import"),
     ("vltava_node::import::comparison", "vltava::node::import::comparison"),
     ("vltava_node::import::empty_node", "vltava::node::import::empty_node"),

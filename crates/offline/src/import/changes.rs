@@ -8,6 +8,9 @@ use std::path::PathBuf;
 use vltava_broker::config::Values;
 use vltava_metadata::configs::{ConfigDef, broker_config, split_list};
 
+use super::advice::{Adviser, Edit};
+use super::logins::{self, StillListed};
+
 pub type Properties = BTreeMap<String, String>;
 
 /// Kafka's defaults, where Vltava has others.
@@ -34,6 +37,9 @@ const MUST_STAY: [&str; 12] = [
     "super.users",
 ];
 
+const AUTHORIZER: &str = "authorizer.class.name";
+const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+
 /// The import compares these with Kafka's directories.
 const IDENTITY: [&str; 3] = ["broker.id", "cluster.id", "node.id"];
 
@@ -59,41 +65,72 @@ pub struct Changes {
     pub accepted: Vec<String>,
 }
 
+/// A setting whose value changes.
+struct Difference {
+    definition: &'static ConfigDef,
+    description: String,
+    /// It restores Kafka's value, as far as Vltava can use that.
+    edit: Edit,
+}
+
 /// `prefix` begins the names of the variables in the advice. Secrets are never shown.
 pub fn between(kafka: &Properties, ours: &Properties, prefix: &str) -> Changes {
-    let variable = |name: &str| {
-        format!("{prefix}{}", name.replace('_', "__").replace('-', "___").replace('.', "_").to_ascii_uppercase())
-    };
-    let mut changes = Changes::default();
+    let (adviser, mut changes) = (Adviser::new(ours, prefix), Changes::default());
     let names = kafka.keys().chain(ours.keys()).map(String::as_str).chain(KAFKA_DEFAULTS.map(|(name, _)| name));
-    for name in BTreeSet::from_iter(names) {
-        let is_compared = |definition: &&ConfigDef| {
-            definition.is_honoured_as(name) && !name.starts_with("vltava.") && !IDENTITY.contains(&name)
-        };
-        let Some(definition) = broker_config(name).filter(is_compared) else { continue };
-        // The images copy stores to other places, and spell JAAS entries in their own ways.
-        if definition.is_sensitive() || definition.name.contains("store.") {
-            continue;
-        }
-        let kafka_default = KAFKA_DEFAULTS.iter().find(|(other, _)| *other == name).map(|(_, value)| *value);
-        let before = value(kafka, name, definition).or(kafka_default).or(definition.default).unwrap_or_default();
-        let after = value(ours, name, definition).or(definition.default).unwrap_or_default();
-        if comparable(before) == comparable(after) {
-            continue;
-        }
-        let change = match (before, after) {
-            ("", _) => format!("{name} was unset, and becomes {after}. To avoid that, remove what sets it"),
-            (_, "") => format!("{name} was {before}, and becomes unset. To keep it, set {}={before}", variable(name)),
-            _ => format!("{name} was {before}, and becomes {after}. To keep it, set {}={before}", variable(name)),
-        };
+    let differences =
+        Vec::from_iter(BTreeSet::from_iter(names).into_iter().filter_map(|it| difference(kafka, ours, it)));
+    let edits = Vec::from_iter(differences.iter().map(|difference| &difference.edit));
+    for Difference { definition, description, edit } in &differences {
+        let change = format!("{description}. {}", adviser.how_to_keep(edit, &edits));
         if MUST_STAY.contains(&definition.name) { &mut changes.refused } else { &mut changes.accepted }.push(change);
+    }
+    for StillListed { name, unsupported, supported } in logins::still_listed(ours) {
+        changes.refused.push(format!(
+            "{name} lists {}. Give those clients another login, and then set {}",
+            unsupported.join(", "),
+            adviser.assignment(&name, &supported.join(","))
+        ));
+    }
+    if let Some(class) = kafka.get(AUTHORIZER).filter(|class| logins::is_plug_in(class)) {
+        let class = class.trim();
+        changes
+            .accepted
+            .push(format!("Vltava cannot load the authorizer {class}, so only the stored ACLs give rights"));
     }
     for (name, change, value) in UNSET {
         if !kafka.contains_key(name) && !ours.contains_key(name) {
-            changes.accepted.push(format!("{change}. To avoid that, set {}={value}", variable(name)));
+            changes.accepted.push(format!("{change}. To avoid that, set {}", adviser.assignment(name, value)));
         }
     }
     changes
+}
+
+fn difference(kafka: &Properties, ours: &Properties, name: &str) -> Option<Difference> {
+    let definition = broker_config(name)?;
+    if !definition.is_honoured_as(name) || name.starts_with("vltava.") || IDENTITY.contains(&name) {
+        return None;
+    }
+    // The images copy stores to other places, and spell JAAS entries in their own ways.
+    if definition.is_sensitive() || definition.name.contains("store.") {
+        return None;
+    }
+    let kafka_default = KAFKA_DEFAULTS.iter().find(|(other, _)| *other == name).map(|(_, value)| *value);
+    let default = definition.default.unwrap_or_default();
+    let before = value(kafka, name, definition).or(kafka_default).unwrap_or(default);
+    let after = value(ours, name, definition).unwrap_or(default);
+    let usable = match name {
+        AUTHORIZER if logins::is_plug_in(before) => STANDARD_AUTHORIZER.to_owned(),
+        _ => logins::usable_part(name, before)?,
+    };
+    if [before, &usable].iter().any(|kept| comparable(kept) == comparable(after)) {
+        return None;
+    }
+    let shown = |value: &str| if value.is_empty() { "unset".to_owned() } else { value.to_owned() };
+    let description = format!("{name} was {}, and becomes {}", shown(before), shown(after));
+    // An empty value may turn off a default.
+    let is_removed = usable.is_empty() && default.is_empty();
+    let edit = Edit { name: name.to_owned(), value: Some(usable).filter(|_| !is_removed) };
+    Some(Difference { definition, description, edit })
 }
 
 /// Those of a Kafka node with these properties.
@@ -136,6 +173,6 @@ fn value<'a>(properties: &'a Properties, name: &str, definition: &ConfigDef) -> 
 }
 
 /// Confluent's image writes `0.0.0.0` for a listener on all interfaces.
-fn comparable(value: &str) -> String {
+pub fn comparable(value: &str) -> String {
     value.replace("://0.0.0.0:", "://:").replace(' ', "")
 }

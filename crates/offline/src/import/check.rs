@@ -5,20 +5,19 @@
 
 use std::collections::BTreeSet;
 use std::io::{IsTerminal as _, Read as _};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use rustix::fs::Access;
 use vltava_broker::config::{BrokerConfig, ReadConfig, Values};
 use vltava_cli::console::Console;
 use vltava_cli::properties;
 use vltava_host::fs;
-use vltava_storage::import::KafkaLock;
+use vltava_storage::import::{KafkaDirectory, KafkaLock};
 use vltava_storage::{METADATA_TOPIC_DIRECTORY, MetaProperties, StorageError};
 
 use super::changes::{self, Properties};
+use super::{Findings, print_lost_logins, settings_refusal};
 use vltava_server::settings;
 
 const MAX_INPUT_BYTES: u64 = 1024 * 1024;
@@ -29,8 +28,8 @@ const GROWTH_ATTEMPTS: usize = 10;
 
 const RESCUE: &str = "Copy it to a new volume first, as \"Data outside a volume\" in docs/start/import.md describes";
 
-/// Prints the notes, and returns the refusals. `read` is the outcome of reading this node's settings.
-pub fn refusals(read: anyhow::Result<ReadConfig>, console: &mut Console<'_>) -> anyhow::Result<BTreeSet<String>> {
+/// Prints the notes. `read` is the outcome of reading this node's settings.
+pub fn run(read: anyhow::Result<ReadConfig>, console: &mut Console<'_>) -> anyhow::Result<Findings> {
     let mut kafka = kafka_properties()?;
     ensure!(
         kafka.get("process.roles").is_some_and(|roles| !roles.trim().is_empty()),
@@ -41,12 +40,14 @@ pub fn refusals(read: anyhow::Result<ReadConfig>, console: &mut Console<'_>) -> 
     let metadata_dir = Values::new(&kafka).text("metadata.log.dir").map(PathBuf::from);
     let is_broker = kafka["process.roles"].contains("broker");
     let used = log_dirs.iter().filter(|_| is_broker).chain(metadata_dir.as_ref().or(log_dirs.first()));
-    let mut refusals = BTreeSet::from_iter(used.filter_map(|path| check_directory(path)));
+    let mut refusals =
+        BTreeSet::from_iter(used.filter_map(|path| check_directory(path, is_broker && log_dirs.contains(path))));
     let ReadConfig { config, warnings } = match read {
         Ok(read) => read,
         Err(error) => {
             refusals.insert(format!("{error:#}"));
-            return Ok(refusals);
+            let loses_logins = print_lost_logins(&kafka, &kafka, console)?;
+            return Ok(Findings { refusals, loses_logins });
         }
     };
     let mut ours = config.properties.clone();
@@ -59,13 +60,15 @@ pub fn refusals(read: anyhow::Result<ReadConfig>, console: &mut Console<'_>) -> 
     if refusals.is_empty() && config.log_dirs == log_dirs {
         refusals = examine(&config, console);
     }
+    refusals.extend(settings_refusal(&config));
     refusals.extend(changes.refused);
     if !config.values().boolean("vltava.import.kafka") {
         refusals.insert("the import is not requested. Set KAFKA_VLTAVA_IMPORT_KAFKA=true".to_owned());
     }
     warnings.iter().try_for_each(|warning| console.line(format_args!("Note: {warning}.")))?;
     changes.accepted.iter().try_for_each(|change| console.line(format_args!("Changes: {change}.")))?;
-    Ok(refusals)
+    let loses_logins = print_lost_logins(&kafka, &ours, console)?;
+    Ok(Findings { refusals, loses_logins })
 }
 
 fn kafka_properties() -> anyhow::Result<Properties> {
@@ -84,7 +87,7 @@ fn examine(config: &BrokerConfig, console: &mut Console<'_>) -> BTreeSet<String>
 }
 
 /// Why this container could not take over a directory that Kafka is using.
-fn check_directory(directory: &Path) -> Option<String> {
+fn check_directory(directory: &Path, is_log_dir: bool) -> Option<String> {
     let (path, identity) = (directory.display(), directory.join(MetaProperties::FILE_NAME));
     if fs::metadata(&identity).is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound) {
         let is_in_memory =
@@ -101,14 +104,8 @@ fn check_directory(directory: &Path) -> Option<String> {
             )
         });
     }
-    let user = rustix::process::geteuid().as_raw();
-    let is_closed = |path: &&Path| rustix::fs::access(*path, Access::READ_OK | Access::WRITE_OK).is_err();
-    let owner = [identity.as_path(), directory].into_iter().filter(is_closed).find_map(|path| fs::metadata(path).ok());
-    if let Some((uid, gid)) = owner.map(|owner| (owner.uid(), owner.gid())).filter(|(uid, _)| *uid != user) {
-        return Some(format!(
-            "Kafka's {path} belongs to user {uid}, and this container runs as user {user}. Add `user: \"{uid}:{gid}\"` \
-             to the service"
-        ));
+    if let Err(denied) = KafkaDirectory::check_access(directory, is_log_dir) {
+        return Some(denied.to_string());
     }
     match KafkaLock::check_free(directory) {
         Err(StorageError::Locked { .. }) => None,

@@ -11,6 +11,7 @@ use anyhow::ensure;
 use vltava_broker::config::Values;
 use vltava_host::fs;
 use vltava_storage::import::Stage;
+use vltava_storage::returning::ReturnStage;
 
 /// Sets `log.dirs` if the package has a default for it. Returns warnings.
 pub fn choose(properties: &mut BTreeMap<String, String>, image_default: Option<String>) -> anyhow::Result<Vec<String>> {
@@ -74,6 +75,7 @@ fn select<'a>(
 pub fn holds_data(directory: &Path) -> bool {
     ["meta.properties", "__cluster_metadata-0"].iter().any(|name| directory.join(name).exists())
         || matches!(Stage::of(directory), Ok(Some(_)))
+        || matches!(ReturnStage::of(directory), Ok(Some(_)))
 }
 
 /// Whether a mount point in `mountinfo` contains the path. A mount of `/tmp` is scratch space and does not count.

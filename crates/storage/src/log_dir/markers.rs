@@ -36,7 +36,7 @@ pub(super) const RUN_MARKER_FILES: [&str; 3] = [CLEAN_SHUTDOWN_FILE, LAST_SHUTDO
 /// Exists from an I/O error until a start has reread the directory from the disk. It need not be durable, because it only
 /// warns against the page cache, which a reboot clears too.
 pub(crate) const FAILED_FILE: &str = "vltava-failed";
-pub(super) const INCOMPLETE_MARKS_FILE: &str = "vltava-doubtful-replicas";
+pub(crate) const INCOMPLETE_MARKS_FILE: &str = "vltava-doubtful-replicas";
 pub(super) const START_ID_FILE: &str = "vltava-last-start";
 /// A directory from an earlier run, such as a backup, is consistent in itself and has no other sign of its age.
 const LAST_EPOCH_FILE: &str = "vltava-last-epoch";

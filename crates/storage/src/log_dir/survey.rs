@@ -10,6 +10,7 @@ use vltava_types::DirectoryId;
 use super::Entry;
 use crate::error::AtPath;
 use crate::file::import_stage::Stage;
+use crate::file::return_stage::ReturnStage;
 use crate::state::meta_properties;
 use crate::{METADATA_TOPIC_DIRECTORY, MetaProperties, StorageError};
 
@@ -22,6 +23,7 @@ pub struct Survey {
     /// A Kafka broker with ZooKeeper wrote `meta.properties`. A migration to KRaft does not change that.
     pub has_zookeeper_identity: bool,
     pub import_stage: Option<Stage>,
+    pub return_stage: Option<ReturnStage>,
     pub has_metadata_log: bool,
     pub has_partitions: bool,
     /// The feature levels that a release must support to use the directory.
@@ -66,6 +68,7 @@ impl Survey {
             is_apache_kafka,
             has_zookeeper_identity: is_apache_kafka && properties.lines().any(|line| line.trim() == "version=0"),
             import_stage: Stage::of(directory)?,
+            return_stage: ReturnStage::of(directory)?,
             has_metadata_log: quorum_state.is_some(),
             has_partitions,
             required_features,

@@ -6,6 +6,7 @@
 
 mod contents;
 mod linking;
+mod permissions;
 mod reading;
 mod unlinking;
 
@@ -36,7 +37,7 @@ const REVERTED: &str = "vltava-reverted-0";
 const REVERTED_PREFIX_FOR_OLD_KAFKA: &str = "__cluster_metadata-";
 
 /// Keeps the logs that Kafka had set aside, once the rest is deleted.
-const STRAYS: &str = "vltava-kafka-strays";
+pub(super) const STRAYS: &str = "vltava-kafka-strays";
 
 /// Kafka's entries besides the partitions.
 const NAMES: [&str; 9] = [
@@ -228,7 +229,7 @@ fn move_all<'a>(paths: impl IntoIterator<Item = &'a PathBuf>, from: &Path, to: &
     [to, from].into_iter().try_for_each(|directory| fs::sync_dir(directory).at(directory))
 }
 
-fn list(directory: &Path) -> Result<Vec<PathBuf>, StorageError> {
+pub(super) fn list(directory: &Path) -> Result<Vec<PathBuf>, StorageError> {
     let paths = fs::read_dir(directory).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
     paths.at(directory).map(|mut paths: Vec<_>| {
         paths.sort();

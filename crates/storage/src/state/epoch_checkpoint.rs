@@ -85,7 +85,7 @@ impl EpochCheckpoint {
     }
 }
 
-fn print(entries: &[EpochEntry]) -> String {
+pub(crate) fn print(entries: &[EpochEntry]) -> String {
     let mut text = format!("0\n{}\n", entries.len());
     for entry in entries {
         text.push_str(&format!("{} {}\n", entry.epoch, entry.start_offset));

@@ -35,7 +35,7 @@ pub(crate) fn read(directory: &Path) -> Result<Option<TopicId>, StorageError> {
     }
 }
 
-fn print(topic_id: TopicId) -> String {
+pub(crate) fn print(topic_id: TopicId) -> String {
     format!("version: 0\ntopic_id: {topic_id}\n")
 }
 

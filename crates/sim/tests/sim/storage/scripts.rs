@@ -4,6 +4,7 @@ mod checkpoints;
 mod completeness;
 mod interrupted_starts;
 mod journaling;
+mod returning;
 mod setting_aside;
 mod snapshots;
 

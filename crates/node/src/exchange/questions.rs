@@ -14,19 +14,24 @@ const MAX_POLL_WAIT: Duration = Duration::from_secs(5);
 
 /// A question stays until it is answered, so a broker that restarts gets it again.
 #[derive(Default)]
-pub(super) struct Questions(watch::Sender<BTreeMap<BrokerId, Queue>>);
+pub(crate) struct Questions(watch::Sender<BTreeMap<BrokerId, Queue>>);
 
 /// By id.
 type Queue = BTreeMap<u64, (Question, oneshot::Sender<Answer>)>;
 
 impl Questions {
+    /// Asks about a log, and fails if the broker cannot read it.
     pub async fn ask(&self, broker: BrokerId, question: Question) -> anyhow::Result<Answer> {
-        let (question, (sender, receiver)) = (Question { id: random::u64(), ..question }, oneshot::channel());
-        self.0.send_modify(|queues| _ = queues.entry(broker).or_default().insert(question.id, (question, sender)));
-        match receiver.await.context("the question was dropped")? {
+        match self.send(broker, question).await? {
             Answer { error: Some(error), .. } => bail!("broker {broker} cannot read its log: {error}"),
             answer => Ok(answer),
         }
+    }
+
+    pub async fn send(&self, broker: BrokerId, question: Question) -> anyhow::Result<Answer> {
+        let (question, (sender, receiver)) = (Question { id: random::u64(), ..question }, oneshot::channel());
+        self.0.send_modify(|queues| _ = queues.entry(broker).or_default().insert(question.id, (question, sender)));
+        receiver.await.context("the question was dropped")
     }
 
     /// Takes the broker's answers, and returns all its other questions.

@@ -1,0 +1,143 @@
+//! The dynamic configs that Kafka gets. It is the inverse of [`crate::configs`].
+
+use vltava_metadata::configs::{broker_config, group_config, topic_config, topic_configs};
+use vltava_metadata::{ClusterImage, ConfigImage, ConfigResource};
+
+use super::accepted::{Translator, UNCLEAN_ELECTION, is_true};
+use super::{Findings, Release};
+use crate::configs::{BROKER_RESOURCE, CLIENT_METRICS_RESOURCE, GROUP_RESOURCE, MIN_INSYNC_REPLICAS};
+use crate::state::TOPIC_RESOURCE;
+
+/// A note has no longer command.
+const MAX_TOPICS_IN_NOTE: usize = 10;
+
+const ALTER: &str = "kafka-configs.sh --bootstrap-server HOST:PORT --alter";
+
+/// The fields of Kafka's `ConfigRecord`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ConfigEntry {
+    pub resource_type: i8,
+    pub resource_name: String,
+    pub name: String,
+    pub value: String,
+}
+
+/// The configs that `release` accepts.
+pub fn to_kafka(image: &ClusterImage, release: Release, findings: &mut Findings) -> Vec<ConfigEntry> {
+    let mut translator = Translator::new(release);
+    let mut entries = vec![];
+    for (resource, configs) in image.configs.iter() {
+        let (resource_type, resource_name, kind) = match resource {
+            ConfigResource::Topic(id) if let Some(name) = image.topic_name(*id) => {
+                (TOPIC_RESOURCE, name.to_owned(), "topic")
+            }
+            ConfigResource::Topic(_) => continue,
+            ConfigResource::Broker(id) => (BROKER_RESOURCE, id.to_string(), "broker"),
+            ConfigResource::ClusterDefault => (BROKER_RESOURCE, String::new(), "all brokers"),
+            ConfigResource::Group(name) => (GROUP_RESOURCE, name.clone(), "group"),
+            ConfigResource::ClientMetrics(name) => (CLIENT_METRICS_RESOURCE, name.clone(), "subscription"),
+        };
+        let owner = format!("{kind} {}", resource_name.escape_debug());
+        let mut configs = ConfigImage::clone(configs);
+        if resource_type == BROKER_RESOURCE {
+            use_dynamic_synonyms(&mut configs);
+        }
+        configs.retain(|name, value| !is_withheld(resource, name, value));
+        for (name, value) in configs {
+            let config = match resource_type {
+                TOPIC_RESOURCE => topic_config(&name),
+                GROUP_RESOURCE => group_config(&name),
+                BROKER_RESOURCE => broker_config(&name),
+                _ => None,
+            };
+            let value = match config {
+                Some(config) => translator.translate(owner.trim_end(), config, &value),
+                // Tools keep their own settings among a broker's.
+                None => matches!(resource_type, BROKER_RESOURCE | CLIENT_METRICS_RESOURCE).then_some(value),
+            };
+            if let Some(value) = value {
+                entries.push(ConfigEntry { resource_type, resource_name: resource_name.clone(), name, value });
+            }
+        }
+    }
+    // With eligible leader replicas, Kafka requires a value for the whole cluster.
+    if cluster_default(image, MIN_INSYNC_REPLICAS).is_none() {
+        let (name, value) = (MIN_INSYNC_REPLICAS.to_owned(), "1".to_owned());
+        entries.push(ConfigEntry { resource_type: BROKER_RESOURCE, resource_name: String::new(), name, value });
+    }
+    translator.report(findings);
+    report_unclean_elections(image, findings);
+    entries
+}
+
+pub(super) fn cluster_default<'a>(image: &'a ClusterImage, name: &str) -> Option<&'a str> {
+    image.configs.get(&ConfigResource::ClusterDefault)?.get(name).map(String::as_str)
+}
+
+/// The shell command that allows unclean elections again for the topics that allowed them, if there are any.
+#[must_use]
+pub fn command_for_unclean_topics(image: &ClusterImage) -> Option<String> {
+    let topics = unclean_topics(image).join(" ");
+    let alter = format!("{ALTER} --entity-type topics --entity-name $topic --add-config {UNCLEAN_ELECTION}=true");
+    (!topics.is_empty()).then(|| format!("for topic in {topics}; do {alter}; done"))
+}
+
+pub(super) fn report_unclean_default(findings: &mut Findings) {
+    let command = format!("{ALTER} --entity-type brokers --entity-default --add-config {UNCLEAN_ELECTION}=true");
+    report_withheld("the brokers", &format!("`{command}`"), findings);
+}
+
+fn report_unclean_elections(image: &ClusterImage, findings: &mut Findings) {
+    if cluster_default(image, UNCLEAN_ELECTION).is_some_and(is_true) {
+        report_unclean_default(findings);
+    }
+    let count = unclean_topics(image).len();
+    if MAX_TOPICS_IN_NOTE < count {
+        report_withheld(&format!("{count} topics"), "the command at the top of Kafka's properties file", findings);
+    } else if let Some(command) = command_for_unclean_topics(image) {
+        report_withheld("topics", &format!("`{command}`"), findings);
+    }
+}
+
+fn report_withheld(owners: &str, command: &str, findings: &mut Findings) {
+    findings.note(format_args!(
+        "{UNCLEAN_ELECTION}=true is withheld from {owners}, because a stale replica could win Kafka's first election. \
+         Once all replicas are in sync, run {command}"
+    ));
+}
+
+fn unclean_topics(image: &ClusterImage) -> Vec<&str> {
+    let unclean = image.configs.iter().filter(|(_, configs)| configs.get(UNCLEAN_ELECTION).is_some_and(|it| is_true(it)));
+    let mut topics = Vec::from_iter(unclean.filter_map(|(resource, _)| match resource {
+        ConfigResource::Topic(id) => image.topic_name(*id),
+        _ => None,
+    }));
+    topics.sort_unstable();
+    topics
+}
+
+fn is_withheld(resource: &ConfigResource, name: &str, value: &str) -> bool {
+    let is_of_one_broker = matches!(resource, ConfigResource::Broker(_));
+    match name {
+        UNCLEAN_ELECTION => is_of_one_broker || is_true(value),
+        MIN_INSYNC_REPLICAS => is_of_one_broker,
+        // Vltava has ignored these, and Kafka would prefer them to the file.
+        "listeners" | "listener.security.protocol.map" => true,
+        _ => broker_config(name).is_some_and(|config| config.is_security_setting()),
+    }
+}
+
+/// Of the synonyms of a topic config, Kafka accepts only the first as a dynamic config. Without this, a dynamic
+/// `log.retention.hours` would give way to the default, and Kafka would delete records early.
+fn use_dynamic_synonyms(configs: &mut ConfigImage) {
+    for (first, others) in topic_configs().iter().filter_map(|config| config.synonyms.split_first()) {
+        for other in others {
+            let Some(number) = configs.remove(other.name).and_then(|text| text.trim().parse::<i64>().ok()) else {
+                continue;
+            };
+            let scaled = number.saturating_mul(other.scale).max(-1);
+            configs.entry(first.name.to_owned()).or_insert_with(|| scaled.to_string());
+        }
+    }
+}

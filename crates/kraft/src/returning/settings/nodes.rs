@@ -1,0 +1,252 @@
+//! Decides how Kafka's nodes reach and recognize each other.
+//!
+//! Vltava's nodes use one listener among themselves, and ACLs do not apply to them. Kafka's use a controller listener
+//! and an inter-broker listener, and need rights on both like any client.
+//!
+//! Invariant: a principal becomes a super user only if no client can have it. That holds for the subject of a node's
+//! certificate, and for the generated login. Where nodes would look like clients, they get that login instead.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use vltava_acl::{Authorizer, Operation, Requester, Resource};
+use vltava_config::{BrokerConfig, HostPort, NodeListener, SecurityProtocol};
+use vltava_metadata::ClusterImage;
+use vltava_metadata::scram::ScramMechanism;
+
+use super::logins::accepted_mechanisms;
+use super::{Cluster, Introduction};
+use crate::returning::accepted::is_true;
+
+const ANONYMOUS: &str = "User:ANONYMOUS";
+
+// The keys of an introduction. A flag is set if its key is present.
+pub(super) const CONTROLLER_ADDRESS: &str = "controller.address";
+pub(super) const CONTROLLER_LISTENER: &str = "controller.listener";
+/// The node has no controller listener yet, or it could not connect to its own.
+const CONTROLLER_UNUSABLE: &str = "controller.unusable";
+const CONTROLLER_TLS: &str = "controller.tls";
+/// Absent if the node needs the login.
+const CONTROLLER_PRINCIPAL: &str = "controller.principal";
+/// One of `open`, `sasl MECHANISM`, `principal PRINCIPAL`, `anonymous`, `anonymous unless restricted` and `ambiguous`.
+/// Absent if the node is no broker.
+const BROKER_ACCESS: &str = "broker.access";
+/// The broker could not connect to its own inter-broker listener.
+const BROKER_UNUSABLE: &str = "broker.unusable";
+pub(super) const BROKER_MISNAMED: &str = "broker.misnamed";
+pub(super) const BROKER_SPARE_PORT: &str = "broker.spare.port";
+
+/// The certificate that a node presents on one listener.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Certificate {
+    pub subject: String,
+    /// By the listener's mapping rules, if the node binds the listener.
+    pub principal: Option<String>,
+    /// Whether it lacks the host name that the node advertises for the listener.
+    pub lacks_host: bool,
+}
+
+/// The same on all nodes.
+pub(super) struct Plan {
+    /// The cluster has one node, so that new listeners stay on the loopback interface.
+    pub is_alone: bool,
+    pub controller_protocol: SecurityProtocol,
+    pub brokers: BrokerAccess,
+    /// The principals of certificates that become super users.
+    pub principals: BTreeSet<String>,
+}
+
+/// How brokers connect to each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum BrokerAccess {
+    /// On the inter-broker listener, without a login.
+    Unchanged,
+    /// With the generated login on the inter-broker listener.
+    Scram(ScramMechanism),
+    Plain,
+    /// With the generated login on a new listener.
+    NewListener,
+}
+
+/// `certificates` are by listener. `spare_ports` are free, and differ from those of other nodes on this machine.
+#[must_use]
+pub fn introduction(
+    config: &BrokerConfig,
+    certificates: &BTreeMap<String, Certificate>,
+    spare_ports: [u16; 2],
+) -> Introduction {
+    let mut introduction = Introduction::new();
+    let mut tell = |key: &str, value: &str| introduction.insert(key.to_owned(), value.to_owned());
+    let cannot_verify = |listener: &str| {
+        certificates.get(listener).is_some_and(|own| is_misnamed(config, listener, own) || !has_trust(config, listener))
+    };
+    let source = node_listener(config);
+    let is_taken = |name| config.listener(name).is_some();
+    let new_name = if is_taken("CONTROLLER") { "KRAFT_CONTROLLER" } else { "CONTROLLER" };
+    tell(CONTROLLER_LISTENER, if source.is_controller_listener { &source.name } else { new_name });
+    let host = config.peer.advertised.host.clone();
+    let address = match source.bind.as_ref().filter(|_| source.is_controller_listener) {
+        Some(_) if source.name == config.peer.name => {
+            config.quorum.voters.get(&config.node_id).unwrap_or(&config.peer.advertised).clone()
+        }
+        Some(bind) => HostPort { host, port: bind.port },
+        None => HostPort { host, port: spare_ports[0] },
+    };
+    tell(CONTROLLER_ADDRESS, &address.to_string());
+    if !source.is_controller_listener || cannot_verify(&source.name) {
+        tell(CONTROLLER_UNUSABLE, "");
+    }
+    if source.security_protocol.uses_tls() {
+        tell(CONTROLLER_TLS, "");
+    }
+    if let Some(principal) = controller_principal(config, &source, certificates.get(&source.name)) {
+        tell(CONTROLLER_PRINCIPAL, &principal);
+    }
+    if let Some(listener) = config.listener(&config.inter_broker_listener) {
+        let certificate = certificates.get(&listener.name);
+        tell(BROKER_ACCESS, &broker_access(config, &listener.name, listener.security_protocol, certificate));
+        tell(BROKER_SPARE_PORT, &spare_ports[1].to_string());
+        if certificate.is_some_and(|own| is_misnamed(config, &listener.name, own)) {
+            tell(BROKER_MISNAMED, "");
+        }
+        // A container's published port does not exist inside it.
+        let is_published = listener.advertised.is_loopback() && listener.advertised.port != listener.bind.port;
+        if is_published || cannot_verify(&listener.name) {
+            tell(BROKER_UNUSABLE, "");
+        }
+    }
+    introduction
+}
+
+/// The ports that this node's settings give to something.
+#[must_use]
+pub fn taken_ports(config: &BrokerConfig) -> BTreeSet<u16> {
+    let lists = config.properties.iter().filter(|(name, _)| name.contains("listener") || name.contains(".quorum."));
+    let addresses = lists.flat_map(|(_, list)| list.split(',')).filter_map(|text| text.rsplit_once(':'));
+    addresses.filter_map(|(_, port)| port.trim().parse().ok()).collect()
+}
+
+impl Plan {
+    pub fn new(cluster: &Cluster<'_>) -> Self {
+        let all = || cluster.nodes.values();
+        let any_has = |key: &str| all().any(|node| node.contains_key(key));
+        let is_alone = cluster.voters.len() == 1 && cluster.image.brokers.keys().all(|id| cluster.voters.contains(id));
+        let is_local = is_alone && any_has(CONTROLLER_UNUSABLE);
+        let has_tls = first_voter(cluster).is_some_and(|node| node.contains_key(CONTROLLER_TLS));
+        let principals: Option<BTreeSet<_>> = all().map(|node| node.get(CONTROLLER_PRINCIPAL).cloned()).collect();
+        // Without TLS, no certificate identifies the node.
+        let principals = principals.filter(|all| !is_local || all.iter().all(|principal| principal == ANONYMOUS));
+        let controller_protocol = protocol(has_tls && !is_local, principals.is_none());
+        let mut principals = principals.unwrap_or_default();
+        principals.remove(ANONYMOUS);
+        let accesses = Vec::from_iter(all().filter_map(|node| node.get(BROKER_ACCESS).map(String::as_str)));
+        let mechanisms = BTreeSet::from_iter(accesses.iter().filter_map(|access| access.strip_prefix("sasl ")));
+        let brokers = if is_alone && any_has(BROKER_UNUSABLE) {
+            BrokerAccess::NewListener
+        } else if !mechanisms.is_empty() {
+            let is_common = |scram: &ScramMechanism| mechanisms.iter().all(|name| *name == scram.name());
+            let scram = [ScramMechanism::Sha512, ScramMechanism::Sha256].into_iter().find(is_common);
+            scram.map_or(BrokerAccess::Plain, BrokerAccess::Scram)
+        } else if accesses.iter().all(|access| has_rights(access, cluster.image)) {
+            principals.extend(accesses.iter().filter_map(|it| it.strip_prefix("principal ")).map(str::to_owned));
+            BrokerAccess::Unchanged
+        } else {
+            BrokerAccess::NewListener
+        };
+        Self { is_alone, controller_protocol, brokers, principals }
+    }
+
+    pub fn needs_login(&self) -> bool {
+        self.controller_protocol.uses_sasl() || self.brokers != BrokerAccess::Unchanged
+    }
+}
+
+/// Its controller listener gives the name and the transport to all. In a dry run, this node stands in for it.
+pub(super) fn first_voter<'a>(cluster: &Cluster<'a>) -> Option<&'a Introduction> {
+    cluster.voters.iter().find_map(|id| cluster.nodes.get(id)).or_else(|| cluster.nodes.values().next())
+}
+
+/// The listener whose settings Kafka's controller listener takes.
+pub(super) fn node_listener(config: &BrokerConfig) -> NodeListener {
+    let mut listeners = config.node_listeners();
+    listeners.swap_remove(listeners.iter().position(|listener| listener.is_controller_listener).unwrap_or(0))
+}
+
+pub(super) const fn protocol(has_tls: bool, has_login: bool) -> SecurityProtocol {
+    match (has_tls, has_login) {
+        (false, false) => SecurityProtocol::Plaintext,
+        (false, true) => SecurityProtocol::SaslPlaintext,
+        (true, false) => SecurityProtocol::Ssl,
+        (true, true) => SecurityProtocol::SaslSsl,
+    }
+}
+
+pub(super) fn has_trust(config: &BrokerConfig, listener: &str) -> bool {
+    let is_set = |name| config.listener_setting(listener, name).is_some_and(|value| !value.trim().is_empty());
+    is_set("ssl.truststore.location") || is_set("ssl.truststore.certificates")
+}
+
+fn is_misnamed(config: &BrokerConfig, listener: &str, own: &Certificate) -> bool {
+    let algorithm = config.listener_setting(listener, "ssl.endpoint.identification.algorithm");
+    own.lacks_host && algorithm.is_none_or(|algorithm| !algorithm.trim().is_empty())
+}
+
+/// `None` if the node needs the login.
+fn controller_principal(config: &BrokerConfig, listener: &NodeListener, own: Option<&Certificate>) -> Option<String> {
+    if listener.security_protocol.uses_sasl() {
+        return None;
+    }
+    let authorizer = authorizer(config);
+    if !config.authenticates(&listener.name, listener.security_protocol) {
+        return authorizer.is_none_or(|it| it.super_users.contains(ANONYMOUS)).then(|| ANONYMOUS.to_owned());
+    }
+    // Kafka admits every certificate that it trusts, so only ACLs that deny by default keep clients out.
+    let denies = authorizer.is_some_and(|it| !it.allow_everyone_if_no_acl_found);
+    let rules = config.listener_setting(&listener.name, "ssl.principal.mapping.rules");
+    let is_unmapped = rules.is_none_or(|rules| rules.trim() == "DEFAULT");
+    own.filter(|own| denies && is_unmapped && !own.subject.is_empty()).map(|own| format!("User:{}", own.subject))
+}
+
+fn broker_access(config: &BrokerConfig, name: &str, protocol: SecurityProtocol, own: Option<&Certificate>) -> String {
+    if protocol.uses_sasl() {
+        let enabled = accepted_mechanisms(config, name);
+        let preferred = ["SCRAM-SHA-512", "SCRAM-SHA-256"].into_iter().find(|scram| enabled.contains(scram));
+        return format!("sasl {}", preferred.unwrap_or("PLAIN"));
+    }
+    let Some(authorizer) = authorizer(config) else { return "open".to_owned() };
+    if !config.authenticates(name, protocol) {
+        return match authorizer {
+            _ if authorizer.super_users.contains(ANONYMOUS) => "open",
+            _ if authorizer.allow_everyone_if_no_acl_found => "anonymous unless restricted",
+            _ => "anonymous",
+        }
+        .to_owned();
+    }
+    let Some((subject, principal)) = own.and_then(|own| Some((&own.subject, own.principal.as_ref()?))) else {
+        return "ambiguous".to_owned();
+    };
+    // A mapping rule may give a client the same name, and all certificates without a subject have one name.
+    let is_distinct = !subject.is_empty() && *principal == format!("User:{subject}");
+    if is_distinct || authorizer.super_users.contains(principal) {
+        return format!("principal {principal}");
+    }
+    "ambiguous".to_owned()
+}
+
+fn has_rights(access: &str, image: &ClusterImage) -> bool {
+    if !access.starts_with("anonymous") {
+        return access != "ambiguous";
+    }
+    let authorizer = Authorizer { super_users: BTreeSet::new(), allow_everyone_if_no_acl_found: access != "anonymous" };
+    // Only ACLs for all hosts count.
+    let requester = Requester { principal: ANONYMOUS, host: "" };
+    authorizer.decide(&image.acls, requester, Operation::ClusterAction, Resource::CLUSTER).is_allowed()
+}
+
+pub(super) fn authorizer(config: &BrokerConfig) -> Option<Authorizer> {
+    config.values().text("authorizer.class.name")?;
+    let listed = config.values().text("super.users").unwrap_or_default();
+    let super_users = listed.split(';').map(str::trim).filter(|user| !user.is_empty()).map(str::to_owned).collect();
+    let allows = config.properties.get("allow.everyone.if.no.acl.found").is_some_and(|value| is_true(value));
+    Some(Authorizer { super_users, allow_everyone_if_no_acl_found: allows })
+}

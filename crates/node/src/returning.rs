@@ -1,0 +1,145 @@
+//! Turns the directories of a stopped cluster into Apache Kafka's (ADR 32).
+//!
+//! 1. Every node locks its directories, and reports to the voters.
+//! 2. Once all have, the voter with the most recent metadata log asks each to describe its logs. A node first undoes an
+//!    earlier return, so a repeated command starts over.
+//! 3. That voter makes the plan. A refusal up to here changes nothing.
+//! 4. Every node converts its directories. Only then does any of them report success.
+//!
+//! `vltava_kraft::returning` makes the decisions, and `vltava_storage::returning` changes the files.
+
+mod directories;
+mod founder;
+mod introduction;
+mod output;
+mod participant;
+mod wire;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use tokio::sync::watch;
+use tokio::time::sleep;
+use vltava_broker::config::BrokerConfig;
+use vltava_broker::security::Security;
+use vltava_kraft::founder::Report;
+use vltava_kraft::returning::{check_cluster, check_logs, check_stop, configs, metadata_end, queues};
+use vltava_quorum::recovery::SurvivingLog;
+use vltava_types::BrokerId;
+
+use crate::exchange::{Answerer, Exchange, Member};
+use crate::voter_endpoint;
+pub use directories::Directories;
+pub use output::Output;
+use participant::Participant;
+pub use vltava_kraft::returning::{Findings, Release};
+
+/// Lets the last answer reach the voter, which would otherwise wait for it a little.
+const LAST_ANSWER: Duration = Duration::from_millis(500);
+
+/// What a dry run has found on one node.
+#[non_exhaustive]
+pub struct Preview {
+    /// This node's copy.
+    pub metadata: SurvivingLog,
+    /// Those that must run the command.
+    pub nodes: BTreeSet<BrokerId>,
+    pub findings: Findings,
+}
+
+/// Changes nothing. The node may be running.
+pub fn preview(config: BrokerConfig, release: Release, output: &Output) -> anyhow::Result<Preview> {
+    let (directories, is_running) = Directories::for_preview(config)?;
+    ensure!(
+        !directories.is_returning(),
+        "this node has returned to Kafka, or has begun to. Run the command without --dry-run, or with --undo"
+    );
+    let (config, metadata) = (directories.config(), directories.metadata()?);
+    let mut findings = Findings::default();
+    let security = Security::load(config)?;
+    let (node, _) = participant::describe(&directories, &metadata, release, &security, &mut findings)?;
+    let (image, node_id) = (&metadata.image, config.node_id);
+    check_cluster(image, release, &mut findings);
+    check_logs(image, node_id, &node, &mut findings);
+    if is_running {
+        findings.note("this node is running. Stop all nodes cleanly before the return");
+    } else {
+        check_stop(image, node_id, &node, &mut findings);
+    }
+    configs::to_kafka(image, release, &mut findings);
+    queues::report(&Vec::from_iter(node.logs.into_values().flat_map(|log| log.queue_records)), release, &mut findings);
+    if let Err(error) = output.check(config) {
+        findings.refuse(format_args!("{error:#}"));
+    }
+    Ok(Preview { nodes: nodes_of(&metadata), metadata, findings })
+}
+
+/// Returns once every node has converted its directories, or with the refusals of all nodes.
+pub async fn run(directories: Directories, release: Release, output: Output) -> anyhow::Result<Findings> {
+    let (config, metadata) = (directories.config().clone(), Arc::new(directories.metadata()?));
+    directories.check_kafka_has_not_started()?;
+    output.check(&config)?;
+    output.probe(&config)?;
+    let security = Arc::new(Security::load(&config)?);
+    security.install();
+    security.follow_users(watch::channel(Arc::new(metadata.image.clone())).1);
+    let is_repeated = directories.is_returning();
+    let participant = Arc::new(Participant::new(directories, Arc::clone(&metadata), release, output, Arc::clone(&security)));
+    let answering = Arc::clone(&participant);
+    let member = member(&config, &metadata, Arc::new(move |question| answering.answer(question)));
+    let exchange = Exchange::open(&config, &security, member).await?;
+    let founder = founder::Founder { exchange: &exchange, metadata: &metadata, node_id: config.node_id, release };
+    // Only the chosen voter's wait ends. It must tell all other nodes the outcome before it exits.
+    let is_founder = tokio::select! {
+        () = founder.wait_to_be_chosen(is_repeated) => true,
+        _ = participant.outcome() => false,
+    };
+    if is_founder {
+        founder.lead().await;
+    } else {
+        sleep(LAST_ANSWER).await;
+    }
+    let outcome = participant.outcome().await;
+    exchange.close().await;
+    if let Some(failure) = outcome.failure {
+        bail!(
+            "{failure}. The return is interrupted. Remove the cause, and run the command again on all nodes, or run it \
+             with --undo on all nodes"
+        );
+    }
+    let mut findings = participant.findings();
+    findings.notes.extend(outcome.notes);
+    findings.refusals = outcome.refusals.into_iter().collect();
+    Ok(findings)
+}
+
+/// Every voter, and every registered node.
+fn nodes_of(metadata: &SurvivingLog) -> BTreeSet<BrokerId> {
+    metadata.voters.iter().chain(metadata.image.brokers.keys()).copied().collect()
+}
+
+fn member(config: &BrokerConfig, metadata: &SurvivingLog, answerer: Answerer) -> Member {
+    let image = &metadata.image;
+    let address_of = |id: &BrokerId| image.broker(*id).map(|node| node.peer.clone());
+    let configured = config.quorum.voters.values().chain(&config.quorum.bootstrap_servers);
+    let mut voters = BTreeSet::from_iter(configured.map(|address| voter_endpoint(config, address)));
+    voters.extend(metadata.voters.iter().filter_map(address_of));
+    if nodes_of(metadata).iter().eq([&config.node_id]) {
+        voters.clear();
+    }
+    Member {
+        report: Report {
+            // An import must not take this node for one of its own.
+            cluster_id: format!("{} returning", image.cluster_id),
+            log_end: metadata_end(image),
+            min_insync_replicas: 0,
+            lost: BTreeSet::new(),
+        },
+        voters,
+        own_address: address_of(&config.node_id),
+        is_voter: metadata.voters.contains(&config.node_id),
+        answerer: Some(answerer),
+    }
+}

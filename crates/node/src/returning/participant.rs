@@ -1,0 +1,224 @@
+//! What every node does when the chosen voter asks.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anyhow::{Context as _, bail, ensure};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use vltava_broker::security::Security;
+use vltava_host::fs;
+use vltava_host::log::info;
+use vltava_kraft::returning::queues::QueueRecords;
+use vltava_kraft::returning::{Append, Findings, Log, Node, Refusal, Release, metadata_end, settings};
+use vltava_metadata::controller::CONSUMER_OFFSETS_TOPIC;
+use vltava_peer::import::returning::{Conversion, Description, Outcome, Step, fits};
+use vltava_peer::import::{Answer, MAX_MESSAGE_BYTES, Question};
+use vltava_quorum::recovery::SurvivingLog;
+use vltava_replication::EpochCache;
+use vltava_storage::PartitionName;
+use vltava_storage::returning::{KafkaFiles, ReturningLog};
+use vltava_types::{BrokerId, DirectoryId, Offset, TopicPartition};
+
+use super::directories::identity;
+use super::{Directories, Output, introduction, wire};
+
+/// A description has no earlier leader epochs of a log.
+const MAX_EPOCHS: usize = 16;
+
+pub(super) struct Participant {
+    metadata: Arc<SurvivingLog>,
+    release: Release,
+    output: Output,
+    security: Arc<Security>,
+    state: Mutex<State>,
+    outcome: watch::Sender<Option<Outcome>>,
+}
+
+struct State {
+    directories: Directories,
+    /// From a description until the conversion.
+    described: Option<OffsetsLogs>,
+    findings: Findings,
+    /// By question. A step must not run again, because a late description would undo the conversion.
+    answers: BTreeMap<u64, Answer>,
+}
+
+/// The logs of `__consumer_offsets`.
+type OffsetsLogs = BTreeMap<TopicPartition, ReturningLog>;
+
+impl Participant {
+    pub fn new(
+        directories: Directories,
+        metadata: Arc<SurvivingLog>,
+        release: Release,
+        output: Output,
+        security: Arc<Security>,
+    ) -> Self {
+        let state = State { directories, described: None, findings: Findings::default(), answers: BTreeMap::new() };
+        Self { metadata, release, output, security, state: Mutex::new(state), outcome: watch::Sender::default() }
+    }
+
+    pub async fn outcome(&self) -> Outcome {
+        let mut outcomes = self.outcome.subscribe();
+        let outcome = outcomes.wait_for(Option::is_some).await.ok().and_then(|outcome| outcome.clone());
+        outcome.expect("the sender lives")
+    }
+
+    /// This node's own.
+    pub fn findings(&self) -> Findings {
+        self.state.lock().findings.clone()
+    }
+
+    /// Blocks on the disk.
+    pub fn answer(&self, question: &Question) -> Answer {
+        let mut state = self.state.lock();
+        if let Some(answer) = state.answers.get(&question.id) {
+            return answer.clone();
+        }
+        let answer = self.take_step(&mut state, question);
+        let answer = answer.unwrap_or_else(|error| Answer { error: Some(format!("{error:#}")), ..Answer::default() });
+        let answer = Answer { question_id: question.id, ..answer };
+        state.answers.insert(question.id, answer.clone());
+        answer
+    }
+
+    fn take_step(&self, state: &mut State, question: &Question) -> anyhow::Result<Answer> {
+        let mut answer = Answer::default();
+        match question.return_step.as_ref().and_then(|it| it.step.as_ref()) {
+            Some(Step::Describe(_)) => answer.description = Some(self.describe(state)?),
+            Some(Step::Conversion(conversion)) => match state.described.take() {
+                Some(logs) => self.convert(&mut state.directories, &logs, conversion)?,
+                None => answer.is_restarted = true,
+            },
+            Some(Step::Outcome(outcome)) => {
+                let mut outcome = outcome.clone();
+                if outcome.refusals.is_empty() && !state.directories.is_returned() {
+                    outcome.failure.get_or_insert_with(|| "this node has undone its return".to_owned());
+                }
+                self.outcome.send_replace(Some(outcome));
+            }
+            None => bail!("this node is returning to Kafka"),
+        }
+        Ok(answer)
+    }
+
+    fn describe(&self, state: &mut State) -> anyhow::Result<Description> {
+        state.directories.undo()?;
+        state.findings = Findings::default();
+        let (node, logs) = describe(&state.directories, &self.metadata, self.release, &self.security, &mut state.findings)?;
+        state.described = Some(logs);
+        if self.metadata.is_damaged {
+            state.findings.refuse(Refusal::MetadataLog(state.directories.config().node_id));
+        }
+        let description = wire::description(node, self.release, &state.findings);
+        ensure!(fits(&description), Refusal::TooLarge(MAX_MESSAGE_BYTES >> 20));
+        Ok(description)
+    }
+
+    fn convert(&self, directories: &mut Directories, logs: &OffsetsLogs, conversion: &Conversion) -> anyhow::Result<()> {
+        info!("converting this node's directories");
+        let appends = conversion.appends.iter().map(wire::read_append).collect::<anyhow::Result<Vec<_>>>()?;
+        let mut files = vec![];
+        for directory in directories.all() {
+            let identity = identity(directory)?;
+            let mut of_directory = KafkaFiles::new(&identity);
+            if directory.path() == directories.config().metadata_log_dir {
+                let Conversion { snapshot, snapshot_epoch, snapshot_end_offset, .. } = conversion;
+                of_directory.add_snapshot(*snapshot_end_offset, *snapshot_epoch, snapshot.clone());
+            }
+            for append in appends.iter().filter(|append| append.directory_id == identity.directory_id) {
+                add_append(&mut of_directory, logs, append)?;
+            }
+            files.push(of_directory);
+        }
+        let nodes = conversion.nodes.iter().map(wire::read_introduction).collect();
+        let cluster = settings::Cluster {
+            image: &self.metadata.image,
+            release: self.release,
+            voters: &conversion.voters.iter().copied().map(BrokerId).collect(),
+            nodes: &nodes,
+            secret: &conversion.secret,
+        };
+        let properties = settings::properties(directories.config(), &cluster, &mut Findings::default());
+        self.output.write(directories.config(), self.release, &properties)?;
+        Ok(directories.convert(&files)?)
+    }
+}
+
+fn add_append(files: &mut KafkaFiles, logs: &OffsetsLogs, append: &Append) -> anyhow::Result<()> {
+    let log = logs.get(&append.partition);
+    ensure!(append.base_offset == log.map_or(Offset(0), |log| log.end_offset), "the plan is for other logs");
+    match log {
+        Some(log) => files.append(log, append.leader_epoch, append.batches.clone()),
+        None => {
+            let name: PartitionName = format!("{}-{}", append.topic, append.partition.partition).parse()?;
+            files.add_log(&name, append.partition.topic_id, append.leader_epoch, append.batches.clone());
+        }
+    }
+    Ok(())
+}
+
+/// Reads the directories. Adds the findings that need nothing but this node's files and settings.
+pub(super) fn describe(
+    directories: &Directories,
+    metadata: &SurvivingLog,
+    release: Release,
+    security: &Security,
+    findings: &mut Findings,
+) -> anyhow::Result<(Node, OffsetsLogs)> {
+    let config = directories.config();
+    let mut node = Node { metadata_end: metadata_end(&metadata.image), ..Node::default() };
+    let (mut offsets_logs, mut clean_epochs) = (OffsetsLogs::new(), vec![]);
+    for directory in directories.all() {
+        let (contents, directory_id) = (directory.examine()?, identity(directory)?.directory_id);
+        contents.refusals.iter().for_each(|refusal| findings.refuse(refusal));
+        if contents.set_aside_items > 0 {
+            findings.note(format_args!(
+                "Kafka does not serve the set-aside data in {0}, which is kept with Vltava's files. See `vltava \
+                 set-aside list {0}` before the return",
+                directory.path().display()
+            ));
+        }
+        if config.roles.broker && config.log_dirs.iter().any(|path| path == directory.path()) {
+            node.directory_ids.push(directory_id);
+            clean_epochs.push(contents.clean_epoch);
+        }
+        for log in contents.logs {
+            let id = TopicPartition { topic_id: log.topic_id, partition: log.partition.partition };
+            let mut described = describe_log(&log, directory_id)?;
+            // Kafka does not start with a partition in two directories.
+            described.is_doubtful |= node.logs.contains_key(&id);
+            node.logs.insert(id, described);
+            if log.partition.topic == CONSUMER_OFFSETS_TOPIC {
+                offsets_logs.insert(id, log);
+            }
+        }
+    }
+    clean_epochs.dedup();
+    node.clean_epoch = if let [epoch] = clean_epochs[..] { epoch } else { None };
+    node.introduction = introduction::introduce(config, security)?;
+    let nodes = [(config.node_id, node.introduction.clone())].into();
+    let cluster = settings::Cluster { image: &metadata.image, release, voters: &metadata.voters, nodes: &nodes, secret: "" };
+    settings::properties(config, &cluster, findings);
+    Ok((node, offsets_logs))
+}
+
+fn describe_log(log: &ReturningLog, directory_id: DirectoryId) -> anyhow::Result<Log> {
+    let mut queue_records = QueueRecords::default();
+    for path in log.segments.iter().filter(|_| log.partition.topic == CONSUMER_OFFSETS_TOPIC) {
+        let segment = fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+        queue_records.segment(&Bytes::from(segment));
+    }
+    let epochs = log.epochs.entries();
+    Ok(Log {
+        directory_id,
+        start_offset: log.start_offset,
+        first_segment: log.first_segment,
+        end_offset: log.end_offset,
+        epochs: EpochCache::from_entries(epochs[epochs.len().saturating_sub(MAX_EPOCHS)..].iter().copied()),
+        is_doubtful: log.is_doubtful,
+        queue_records: queue_records.finish(),
+    })
+}
