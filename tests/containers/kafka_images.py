@@ -51,7 +51,7 @@ def build(vendor_name: str, jars: str) -> str:
             f"RUN mkdir -p {owned} && chown {vendor.user} {owned}",
             f"VOLUME {vendor.volume}",
             f"USER {vendor.user}",
-            f"ENTRYPOINT {json.dumps(['start-kafka', vendor.prefix, vendor.properties_file, *vendor.defaults])}",
+            f"CMD {json.dumps(['start-kafka', vendor.prefix, vendor.properties_file, *vendor.defaults])}",
             "COPY *.jar /opt/jars/",
         ])  # fmt: skip
     return name
@@ -63,11 +63,14 @@ def _base() -> str:
     with tempfile.TemporaryDirectory() as context:
         subprocess.run([IMAGES / "add-java", f"{context}/root"], check=True)
         shutil.copy(IMAGES / "start-kafka", f"{context}/root/opt/java/bin")
+        shutil.copy(IMAGES / "kafka-server-start.sh", context)
         _build(name, context, [
             "FROM vltava:shell",
             "COPY root /",
             "USER 0",
-            "RUN rm -r /tmp/* /bitnami",
+            "RUN rm -r /tmp/* /bitnami /opt/kafka/bin",
+            "COPY kafka-server-start.sh /opt/kafka/bin/",
+            "ENTRYPOINT []",
             f"ENV PATH=/opt/java/bin:/bin CLUSTER_ID={CLUSTER_ID}",
             f'ENV JDK_JAVA_OPTIONS="{" ".join(QUICK_START_JVM)} -Xms64m"',
             "HEALTHCHECK NONE",

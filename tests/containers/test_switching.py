@@ -1,4 +1,4 @@
-"""Compose files for Kafka's images switch to Vltava with the commands of docs/start/import.md and migration.md."""
+"""Compose files switch to Vltava and back with the commands of docs/start/import.md, migration.md and trial.md."""
 
 import json
 import re
@@ -29,6 +29,7 @@ def recipe(page, heading):
 
 EDIT, CHECK, SWITCH, RESCUE = recipe("import.md", "A compose file")
 ADDITION, START, MIRROR, REPLACEMENT = recipe("migration.md", "A compose file with ZooKeeper")
+STOP, RETURN_EDIT, RETURN, KAFKA_EDIT, START_KAFKA = recipe("trial.md", "A compose file")
 
 
 class Project:
@@ -193,3 +194,24 @@ def test_a_compose_file_with_zookeeper_switches_through_a_mirror(compose, tmp_pa
     project.edit("kafka", yaml.safe_load(REPLACEMENT)["services"]["kafka"])
     project.enter("docker compose up -d --remove-orphans")
     assert_continues(project.use("write", "kafka", 1), before)
+
+
+def test_three_brokers_that_never_were_kafka_return_to_it(compose, tmp_path):
+    services = yaml.safe_load((HERE.parents[1] / "deploy/compose/three-brokers.yml").read_text())["services"]
+    for service in services.values():
+        del service["ports"]
+    project, names = Project(compose, tmp_path, "apache", services), list(services)
+    project.compose.wait_ready(*names)
+    before = project.use("write", names[0], 3)
+
+    project.enter(STOP, *names)
+    for name in names:
+        project.edit(name, yaml.safe_load(RETURN_EDIT))
+    said = project.enter(RETURN, *names)
+    on_kafka = yaml.safe_load(KAFKA_EDIT) | {"image": kafka_images.build("apache", release_jars("4.4.0"))}
+    assert said.count(on_kafka["command"].rpartition("/bin/")[2]) == said.count("exited with code 0") == 3
+
+    for name in names:
+        project.edit(name, on_kafka)
+    project.enter(START_KAFKA)
+    assert_continues(project.use("write", names[0], 3), before)
