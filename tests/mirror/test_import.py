@@ -253,7 +253,8 @@ def test_an_older_release_or_metadata_version_is_taken_over(new_kafka, take_over
         kafka.destroy()
     kafka.stop()
     vltava = take_over(kafka)
-    assert ("not stopped cleanly" in import_kafka(vltava.brokers[0], "--dry-run")) == (end == "killed")
+    said = import_kafka(vltava.brokers[0], "--dry-run")
+    assert ("not stopped cleanly" in said) == (end == "killed") and "KIP-896" in said
     check_round_trip(kafka, vltava, before, transactions, has_scram)
 
 

@@ -57,15 +57,19 @@ pub fn run(arguments: &ImportArguments, console: &mut Console<'_>) -> anyhow::Re
     if arguments.check {
         let Findings { refusals, loses_logins } = check::run(read, console)?;
         print_refusals(&refusals, console)?;
-        let verdict = if loses_logins { LOSES_LOGINS } else { READY };
-        return Ok(console.line(format_args!("Nothing was changed. {verdict} {UNSEEN}"))?);
+        let verdict =
+            if loses_logins { format!("{LOSES_LOGINS} Nothing else is in the way") } else { READY.to_owned() };
+        return Ok(console.line(format_args!("Nothing was changed. {verdict}, {UNSEEN}"))?);
     }
     let config = read?.config;
     if arguments.dry_run {
         let mut refusals = preview(config.clone(), true, console)?;
         refusals.extend(settings_refusal(&config));
-        print_lost_logins(&config.properties, &config.properties, console)?;
+        let loses_logins = print_lost_logins(&config.properties, &config.properties, console)?;
         print_refusals(&refusals, console)?;
+        if loses_logins {
+            console.line(LOSES_LOGINS)?;
+        }
         return Ok(console.line("Nothing was changed. To import, start every node with vltava.import.kafka=true.")?);
     }
     if arguments.revert {
@@ -92,8 +96,8 @@ pub fn run(arguments: &ImportArguments, console: &mut Console<'_>) -> anyhow::Re
     Ok(())
 }
 
-const READY: &str = "This node is ready for the switch,";
-const LOSES_LOGINS: &str = "Switch only when no client needs the logins that stop working. Nothing else is in the way,";
+const READY: &str = "This node is ready for the switch";
+const LOSES_LOGINS: &str = "Switch only when no client needs the logins that stop working.";
 const UNSEEN: &str = "unless the service has its own `command:` or `entrypoint:`. The check cannot see their settings; \
                       see \"A compose file\" in docs/start/import.md.";
 

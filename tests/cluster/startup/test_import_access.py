@@ -1,4 +1,4 @@
-"""Whom the switch from Kafka would lock out: clients whose logins Vltava lacks, and a node that runs as another user."""
+"""What an import would lock out: clients whose logins Vltava lacks, and a node that runs as another user."""
 
 import fcntl
 import os
@@ -48,8 +48,8 @@ def variables(settings):
     return {"KAFKA_" + name.upper().replace("-", "___").replace(".", "_"): value for name, value in settings.items()}
 
 
-def run(words, environment, code, stdin="", user=None, program=None):
-    as_user = {"user": user, "group": user, "extra_groups": []} if user else {}
+def run(words, environment, code, stdin="", user=None, group=VLTAVA_USER, program=None):
+    as_user = {"user": user, "group": group, "extra_groups": []} if user else {}
     done = subprocess.run([program or binary(), *words], input=stdin, env=environment, text=True, timeout=60,
                           stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False, **as_user)  # fmt: skip
     assert done.returncode == code, done.stdout
@@ -80,7 +80,8 @@ def test_a_node_that_loses_no_login_is_ready(node):
 def test_kerberos_is_refused_until_the_operator_gives_it_up(on_kafka, node, name):
     lost = "Stops working: clients that log in to listener SECURE with GSSAPI (Kerberos)"
     node.settings[name] = "GSSAPI,PLAIN"
-    assert lost in import_kafka(node, "--dry-run")
+    said = import_kafka(node, "--dry-run")
+    assert lost in said and "Switch only when" in said
     environment = variables(node.settings)
     said = check(node, {}, environment, 1)
     assert lost in said
@@ -132,7 +133,7 @@ def test_advice_names_the_settings_that_work_only_together(node):
     pieces = advice(check(node, kafka, environment, 0))
     assert {"KAFKA_SSL_ENDPOINT_IDENTIFICATION_ALGORITHM": ""} in pieces
     assert {"KAFKA_BROKER_HEARTBEAT_INTERVAL_MS": "2000", "KAFKA_BROKER_SESSION_TIMEOUT_MS": "9000"} in pieces
-    for assignments in pieces:
+    for assignments in [*pieces, {name: value for piece in pieces for name, value in piece.items()}]:
         run(["serve", "--check"], environment | assignments, 0)
 
 
@@ -147,7 +148,9 @@ def program(on_kafka):
 
 
 @needs_root
-@pytest.mark.parametrize(("foreign", "mode"), [(".", 0o755), (".", 0o700), ("orders-0", 0o755), ("orders-0/*.log", 0o644)])
+@pytest.mark.parametrize(("foreign", "mode"), [
+    (".", 0o755), (".", 0o700), ("orders-0", 0o755), ("orders-0/*.log", 0o644),
+])  # fmt: skip
 def test_files_of_another_user_are_refused_with_the_owner_and_a_remedy(on_kafka, program, foreign, mode):
     node = on_kafka.broker(1)
     (node.data / ".lock").touch()
@@ -175,3 +178,27 @@ def test_an_imported_directory_of_another_user_is_refused_in_the_same_way(on_kaf
         give(node.data, KAFKA_USER)
     for words in [["serve"], ["import-kafka", "--revert"], ["import-kafka", "--finalize"]]:
         assert "belongs to user 1001" in run(words, variables(node.settings), 1, user=VLTAVA_USER, program=program)
+
+
+@needs_root
+def test_the_remedy_names_the_user_of_the_data_although_root_owns_the_directory(on_kafka, program):
+    """As in Bitnami's image."""
+    node = on_kafka.broker(1)
+    give(node.data, KAFKA_USER)
+    os.chown(node.data, 0, 0)
+    node.data.chmod(0o775)
+    words, environment = ["import-kafka", "--dry-run"], variables(node.settings)
+    said = run(words, environment, 1, user=VLTAVA_USER, program=program)
+    assert "belongs to user 1001" in said and '`user: "1001:0"`' in said
+    run(words, environment, 0, user=KAFKA_USER, group=0, program=program)
+
+
+@needs_root
+def test_a_start_names_the_owner_of_files_that_root_has_left(on_kafka, program):
+    node = on_kafka.broker(1)
+    with running(on_kafka):
+        pass
+    give(node.data, VLTAVA_USER)
+    give(node.data / "__cluster_metadata-0", 0)
+    said = run(["serve"], variables(node.settings), 1, user=VLTAVA_USER, program=program)
+    assert "belongs to user 0" in said and "`chown -R 1000:1000" in said

@@ -1,11 +1,13 @@
 //! Explains why this process may not use a directory's files: who owns them, and what the operator can do.
 
-use std::fmt;
 use std::path::{Path, PathBuf};
+use std::{fmt, io};
 
 use rustix::fs::Access;
+use vltava_host::fs;
 
 use super::lock::LOCK_FILE;
+use crate::MetaProperties;
 
 /// A file or directory that this process's user may not use. Its message names the owner and the remedy.
 #[derive(Debug, thiserror::Error)]
@@ -16,8 +18,8 @@ pub struct AccessDenied {
     path: PathBuf,
     owner: User,
     user: User,
-    /// Whether `directory` has the same owner as `path`.
-    has_one_owner: bool,
+    /// Whose data `directory` holds. In Bitnami's image, root owns the directory itself.
+    writer: User,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,8 +39,11 @@ pub(crate) enum Use {
 }
 
 impl AccessDenied {
-    /// Checks a log directory and its lock file, but no log. A missing directory passes.
+    /// Checks a log directory and its lock file, but no log. A missing directory passes, and so does a file in its place.
     pub fn check(directory: &Path) -> Result<(), Self> {
+        if fs::metadata(directory).is_ok_and(|metadata| !metadata.is_dir()) {
+            return Ok(());
+        }
         Self::check_use(directory, directory, Use::ChangeEntries)?;
         Self::check_use(directory, &directory.join(LOCK_FILE), Use::Write)
     }
@@ -54,21 +59,31 @@ impl AccessDenied {
         if !is_denied(path, access) {
             return Ok(());
         }
-        // A directory that this user may not enter hides the owners of its entries.
-        let Some((path, found)) = path.ancestors().find_map(|path| Some((path, owner(path)?))) else { return Ok(()) };
-        Err(Self {
-            directory: directory.to_owned(),
-            path: path.to_owned(),
-            owner: found,
-            user: User::current(),
-            has_one_owner: owner(directory).is_none_or(|it| it.uid == found.uid),
-        })
+        let Some((path, owner)) = nearest_owner(path) else { return Ok(()) };
+        let writer = nearest_owner(&directory.join(MetaProperties::FILE_NAME)).map_or(owner, |(_, writer)| writer);
+        Err(Self { directory: directory.to_owned(), path: path.to_owned(), owner, user: User::current(), writer })
     }
+}
+
+/// Adds the owner and a remedy to the denial of an operation on `path`, if that belongs to another user.
+pub(crate) fn explain_denial(path: &Path, denial: io::Error) -> io::Error {
+    let Some((path, owner)) = nearest_owner(path) else { return denial };
+    let user = User::current();
+    if owner.uid == user.uid {
+        return denial;
+    }
+    let message = format!(
+        "{denial}: {} belongs to user {}, and Vltava runs as user {}. Run `chown -R {user}` on the node's directories",
+        path.display(),
+        owner.uid,
+        user.uid
+    );
+    io::Error::new(denial.kind(), message)
 }
 
 impl fmt::Display for AccessDenied {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { owner, user, .. } = self;
+        let Self { owner, user, writer, .. } = self;
         let (path, directory) = (self.path.display(), self.directory.display());
         let is_above = !self.path.starts_with(&self.directory);
         if owner.uid == user.uid {
@@ -76,14 +91,17 @@ impl fmt::Display for AccessDenied {
             return write!(formatter, "{path} denies access to its owner, user {}. Run `chmod {change}`", user.uid);
         }
         write!(formatter, "{path} belongs to user {}, and denies access to Vltava's user {}. ", owner.uid, user.uid)?;
-        let switch = format!("Run Vltava as user {} (in a compose file, add `user: \"{owner}\"`)", owner.uid);
+        if writer.uid != owner.uid && writer.uid != user.uid {
+            write!(formatter, "The data belongs to user {}. ", writer.uid)?;
+        }
+        let switch = format!("Run Vltava as user {} (in a compose file, add `user: \"{writer}\"`)", writer.uid);
         let chown = format!("`chown -R {user} {directory}` while nothing uses that directory");
         if is_above {
             write!(formatter, "{switch}, or let user {} enter that directory", user.uid)
-        } else if self.has_one_owner {
-            write!(formatter, "{switch}, or run {chown}")
-        } else {
+        } else if writer.uid == user.uid {
             write!(formatter, "Run {chown}")
+        } else {
+            write!(formatter, "{switch}, or run {chown}")
         }
     }
 }
@@ -98,6 +116,11 @@ impl fmt::Display for User {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{}:{}", self.uid, self.gid)
     }
+}
+
+/// The path may be missing, and a directory that this user may not enter hides the owners of its entries.
+fn nearest_owner(path: &Path) -> Option<(&Path, User)> {
+    path.ancestors().find_map(|path| Some((path, owner(path)?)))
 }
 
 /// A simulated disk has no owners.
