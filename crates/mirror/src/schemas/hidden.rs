@@ -13,9 +13,9 @@ use vltava_admin_messages::mirrors::Failure;
 use vltava_host::task;
 use vltava_protocol::batch::{self, MAX_DECOMPRESSED_BYTES};
 use vltava_protocol::make;
-use vltava_protocol::messages::DescribeLogDirsRequest;
 use vltava_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
+use vltava_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use vltava_replica::partition::Isolation;
 use vltava_types::{ErrorCode, LeaderEpoch};
 
@@ -38,8 +38,8 @@ pub const REASON: &str = "its records have schema ids, and the mirror's user nee
 const UNKNOWN_REASON: &str = "its records seem to have schema ids that the mirror cannot compare, so this cluster's \
                               registry may need their schemas under the same ids";
 
-/// How long a fetcher relies on what the log directories have shown.
-const PRESENCE_LIFETIME: Duration = Duration::from_secs(5);
+/// How long a fetcher relies on what the log directories have shown. Each search asks every broker of the source.
+const PRESENCE_LIFETIME: Duration = Duration::from_secs(60);
 
 /// Whether a source has the `_schemas` that it hides.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -73,12 +73,19 @@ async fn search_log_dirs(source: &mut Source) -> Presence {
     let request = make!(DescribeLogDirsRequest { topics: Some(vec![topic]) });
     let mut presence = Presence::Absent;
     for broker in source.broker_ids() {
-        // A source that denies the request lists no directory.
-        let directories = source.call(Some(broker), 4, &request).await.map(|it| it.results).unwrap_or_default();
+        let Ok(DescribeLogDirsResponse { results: directories, .. }) = source.call(Some(broker), 4, &request).await
+        else {
+            presence = Presence::Unknown;
+            continue;
+        };
+        // A broker that denies the request lists no directory, and the others would deny it too.
+        if directories.is_empty() {
+            return Presence::Unknown;
+        }
         if directories.iter().flat_map(|directory| &directory.topics).any(|topic| !topic.partitions.is_empty()) {
             return Presence::Present;
         }
-        if directories.is_empty() || directories.iter().any(|it| it.error_code != ErrorCode::None.code()) {
+        if directories.iter().any(|directory| directory.error_code != ErrorCode::None.code()) {
             presence = Presence::Unknown;
         }
     }
