@@ -1,6 +1,7 @@
 """Reads all that a cluster holds through Kafka's protocol, and compares two such readings."""
 
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any
 
@@ -19,6 +20,7 @@ Entries = Iterator[tuple[tuple[Any, ...], Any]]
 
 #: The topic of the running clients, and the prefix of their groups. Those clients check their own histories.
 LIVE = "live"
+UNSUPPORTED = "unsupported"
 #: The `ConfigSource` of a dynamic config, for each type of resource.
 DYNAMIC = {TOPIC: {1}, BROKER: {2, 3}, CLIENT_METRICS: {7}, GROUP: {8}}
 
@@ -39,6 +41,9 @@ class Client:
     def newest(self, api: str) -> int:
         _, advertised = self.cluster.ask(wire.api_versions)[schema(api + "Request", 0).key]
         return min(advertised, valid_versions(api)[-1])
+
+    def supports(self, api: str) -> bool:
+        return schema(api + "Request", 0).key in self.cluster.ask(wire.api_versions)
 
     def ask(self, broker: Broker, api: str, **request: Any) -> Message:
         """The response of one broker, with any errors."""
@@ -65,10 +70,15 @@ def read_state(cluster: Cluster) -> State:
         state.update(_broker(client, broker))
     state.update(_groups(client))
     state.update(_transactions(client))
-    for key, replicas in list(state.items()):
-        if key[0] == "replicas" and key[1] != LIVE and not key[1].startswith("__"):
-            is_compacted = "compact" in state["effective", key[1], "cleanup.policy"]
-            state.update(_topic(client, key[1], list(replicas), is_compacted))
+    names = [key[1] for key in state if key[0] == "replicas" and key[1] != LIVE and not key[1].startswith("__")]
+
+    def read_topic(name: str) -> State:
+        is_compacted = "compact" in state["effective", name, "cleanup.policy"]
+        return dict(_topic(client, name, list(state["replicas", name]), is_compacted))
+
+    with ThreadPoolExecutor(16) as pool:
+        for found in pool.map(read_topic, names):
+            state.update(found)
     return state
 
 
@@ -96,6 +106,9 @@ def differences(before: State, after: State, notes: str = "") -> list[str]:
     for key in sorted(before.keys() | after.keys(), key=str):
         # Each product has settings that the other lacks, and a stopped broker has not been asked.
         if key[0] == "effective" and not (key in before and key in after) or key[0] == "broker" and key not in before:
+            continue
+        # Kafka 4.1 keeps a streams group, but does not describe it.
+        if key[0] in ("topology", "member") and UNSUPPORTED in [it.get(("topology", key[1])) for it in (before, after)]:
             continue
         if {"config", "effective"} & {*key[:3]} and key[-1] in notes:
             continue
@@ -159,16 +172,23 @@ def _groups(client: Client) -> Entries:
                 for it in topic["Partitions"]:
                     yield ("start offset", name, topic["TopicName"], it["PartitionIndex"]), it["StartOffset"]
             continue
-        api = {"classic": "DescribeGroups", "consumer": "ConsumerGroupDescribe", "streams": "StreamsGroupDescribe"}
-        (found,) = client.require(api[kind], Groups=[name], GroupIds=[name])["Groups"]
-        yield ("topology", name), found.get("Topology")
-        for member in found["Members"]:
-            fields = ["ClientId", "InstanceId", "MemberAssignment", "Assignment", "SubscribedTopicNames", "ProcessId"]
-            yield ("member", name, member["MemberId"]), [member.get(field) for field in fields]
+        yield from _members(client, name, kind)
         (found,) = client.require("OffsetFetch", 9, Groups=[{"GroupId": name, "Topics": None}])["Groups"]
         for topic in found["Topics"]:
             for it in topic["Partitions"]:
                 yield ("offset", name, topic["Name"], it["PartitionIndex"]), it
+
+
+def _members(client: Client, group: str, kind: str) -> Entries:
+    api = {"classic": "DescribeGroups", "consumer": "ConsumerGroupDescribe", "streams": "StreamsGroupDescribe"}[kind]
+    if not client.supports(api):
+        yield ("topology", group), UNSUPPORTED
+        return
+    (found,) = client.require(api, Groups=[group], GroupIds=[group])["Groups"]
+    yield ("topology", group), found.get("Topology")
+    for member in found["Members"]:
+        fields = ["ClientId", "InstanceId", "MemberAssignment", "Assignment", "SubscribedTopicNames", "ProcessId"]
+        yield ("member", group, member["MemberId"]), [member.get(field) for field in fields]
 
 
 def _transactions(client: Client) -> Entries:

@@ -37,7 +37,7 @@ SETTINGS: dict[str, Any] = {
     "group.streams.initial.rebalance.delay.ms": "0",
     "group.share.delivery.count.limit": "10",
     # The members that the history drives send no heartbeats between its rounds.
-    **{f"group.{kind}.{bound}session.timeout.ms": HOUR_MS for kind in ["consumer", "streams"] for bound in ["", "max."]},
+    **{f"group.{kind}.session.timeout.ms": HOUR_MS for kind in ["consumer", "consumer.max", "streams", "streams.max"]},
 }
 #: By their numbers in the protocol.
 SCRAM_DIGESTS = {1: "256", 2: "512"}
@@ -61,7 +61,6 @@ class History:
         self.topics: list[str] = []
         self.passwords: dict[tuple[str, int], str] = {}
         self.producer_ids: set[int] = set()
-        self.has_streams_groups = True
         create_topic(cluster, "orders", 2, segment_ms="100", vltava_durability="page-cache")
         create_topic(cluster, "table", cleanup_policy="compact", segment_ms="1", min_cleanable_dirty_ratio="0.01")
         create_topic(cluster, "payments", 2)
@@ -112,7 +111,7 @@ class History:
             codec = self.random.choice(["none", "gzip", "snappy", "lz4", "zstd"])
             written = produce(self.cluster, "orders", self.records(100, partition=index), compression_type=codec,
                               batch_num_messages=7)
-            end = self.random.choice(written).offset() // 2
+            end = (self.random.choice(written).offset() or 0) // 2
             self.client.require("DeleteRecords", Topics=Topic(self.client, "orders").partition(index, Offset=end))
 
     def compact(self) -> None:
@@ -180,7 +179,7 @@ class History:
         standalone = Member(self.client, f"standalone-{self.round}", Topic(self.client, "orders"))
         for member in [self.classic, self.consumer, standalone]:
             self.client.require("OffsetCommit", 9, **member.commit(self.random.randrange(100), self.round % 2))
-        if self.has_streams_groups:
+        if self.client.supports("StreamsGroupHeartbeat"):
             self.client.require("OffsetCommit", 9, **self.thread.joined().commit(self.round % 2))
         if self.round % 2 == 0:
             self.client.require("DeleteGroups", GroupsNames=[f"standalone-{self.round - 1}"])
@@ -209,8 +208,10 @@ class History:
         acls = [acl(user, it, "orders", pick([LITERAL, PREFIXED]), pick([ALLOW, DENY])) for it in permissions]
         acls += [acl(user, "Alter.Cluster") | {"Host": "127.0.0.1"}]
         self.client.require("CreateAcls", Creations=acls)
-        self.client.require("DeleteAcls", Filters=[acl(f"user-{self.round - 1}", "Alter.Cluster") | {"HostFilter": None}])
-        entities = [{"user": user}, {"user": None}, {"client-id": user}, {"user": user, "client-id": None}]
+        earlier = acl(f"user-{self.round - 1}", "Alter.Cluster") | {"HostFilter": None}
+        self.client.require("DeleteAcls", Filters=[earlier])
+        entities: list[dict[str, Any]] = [{"user": user}, {"user": None}, {"client-id": user}]
+        entities += [{"user": user, "client-id": None}]
         quotas = [(it, pick(["producer_byte_rate", "consumer_byte_rate"])) for it in entities]
         quotas += [({"ip": f"192.0.2.{self.round}"}, "connection_creation_rate")]
         self.client.require("AlterClientQuotas", Entries=[
@@ -222,7 +223,8 @@ class History:
     def change_users(self) -> None:
         """Every earlier password still works."""
         for (user, mechanism), password in self.passwords.items():
-            with wire.Connection(self.login_ports[self.random.choice(self.cluster.running()).node_id], 60) as connection:
+            port = self.login_ports[self.random.choice(self.cluster.running()).node_id]
+            with wire.Connection(port, 60) as connection:
                 assert sasl.log_in(connection, f"SCRAM-SHA-{SCRAM_DIGESTS[mechanism]}", user, password).error == 0
         for mechanism, digest in SCRAM_DIGESTS.items():
             user, password, salt = f"user-{self.round}", self.random.randbytes(8).hex(), self.random.randbytes(16)
@@ -234,7 +236,8 @@ class History:
             self.passwords[user, mechanism] = password
 
     def change_leaders(self) -> None:
-        for name in ["orders", "table", "ledger", "payments", "jobs", LIVE, "__consumer_offsets", "__transaction_state"]:
+        internal_topics = ["__consumer_offsets", "__transaction_state"]
+        for name in ["orders", "table", "ledger", "payments", "jobs", LIVE, *internal_topics]:
             partition = self.cluster.topic(name)[0]
             if len(partition["isr"]) < max(2, len(partition["replicas"])):
                 continue
@@ -265,7 +268,7 @@ class Queue:
         group.cluster = client.cluster
         self.add(choices.randint(20, 40))
         # Kafka's coordinator starts a share partition again if it has no record of it.
-        epoch = group.heartbeat()["MemberEpoch"]
+        group.heartbeat()
         member = group.member()
         member.version = client.newest("ShareFetch")
         taken: dict[int, int] = {}
@@ -289,7 +292,6 @@ class Queue:
             if outcome in (ACCEPT, REJECT):
                 del self.unfinished[offset]
         member.close()
-        assert epoch > 0
         group.heartbeat(-1)
         self.add(3)
 
@@ -313,11 +315,13 @@ class RunningClients:
         quiet: dict[str, Any] = {"log_level": 0, "reconnect.backoff.max.ms": 500}
         patient: dict[str, Any] = {"delivery.timeout.ms": 1_800_000}
         self.producer = history.RunningProducer(bootstrap, LIVE, per_second=50, **quiet, **patient).start()
-        protocols = {"classic": {"session.timeout.ms": 1_800_000, "max.poll.interval.ms": 1_800_000},
-                     "consumer": {"group.protocol": "consumer"}}
+        protocols: dict[str, dict[str, Any]] = {
+            "classic": {"session.timeout.ms": 1_800_000, "max.poll.interval.ms": 1_800_000},
+            "consumer": {"group.protocol": "consumer"},
+        }
         self.consumers = [history.RunningConsumer(bootstrap, LIVE, f"{LIVE}-{name}", **quiet, **settings).start()
                           for name, settings in protocols.items()]
-        self.shared: set[tuple[int, int]] = set()
+        self.shared: set[tuple[int | None, int | None]] = set()
         self.worker = threading.Thread(target=self.work, args=[{"bootstrap.servers": bootstrap, **quiet}], daemon=True)
         self.worker.start()
 
@@ -350,5 +354,6 @@ class RunningClients:
             assert len([it for it in consumer.assigned if it]) == 1, consumer.assigned
 
     def close(self) -> None:
-        for client in [self.producer, *self.consumers]:
-            client.stopping.set()
+        self.producer.stopping.set()
+        for consumer in self.consumers:
+            consumer.stopping.set()

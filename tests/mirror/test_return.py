@@ -1,20 +1,23 @@
 """A cluster goes from Vltava to Apache Kafka and back, with everything in it."""
 
 import re
+import shlex
+import subprocess
 from contextlib import closing
 
 import pytest
-from audit import LIVE, Client, assert_carried_over, read_state
+from audit import Client, assert_carried_over, read_state
 from histories import SETTINGS, History, RunningClients, prepare
 from mirroring import TIMEOUT, run
 from sources import jars
 
 from harness.commands import run_vltava
+from harness.kafka import java_command
 from harness.object_store import FileStore
 from harness.processes import replicated_on, wait_for
 from harness.startup import refusal
-from harness.takeover import checksums, directories, import_kafka, successor
-from harness.topics import consume, create_topic, produce
+from harness.takeover import directories, import_kafka, successor
+from harness.topics import consume, produce
 from harness.way_back import convert, return_to_kafka, returned
 
 
@@ -84,10 +87,12 @@ def test_a_round_trip_loses_only_what_the_dry_run_lists(new_cluster, adopt, tmp_
         for _ in range(trips):
             before = go_on_and_stop(vltava)
             kafka, notes = leave(vltava, release)
-            assert "vltava.import.kafka=true" in refusal(adopt(successor(kafka, vltava_import_kafka="false")).brokers[0])
+            unasked = adopt(successor(kafka, vltava_import_kafka="false"))
+            assert "vltava.import.kafka=true" in refusal(unasked.brokers[0])
             state = assert_carried_over(before, start_in_sync(adopt(kafka)), notes)
             assert not [key for key in state if key[0] == "config" and key[-1].startswith("vltava.")]
             check_features(kafka)
+            assert Client(kafka).supports("StreamsGroupHeartbeat") != ("streams groups" in notes)
 
             before = go_on_and_stop(kafka)
             vltava = adopt(successor(kafka, vltava_balancer_mode="off"))
@@ -128,9 +133,11 @@ def test_kafka_waits_for_the_longest_replica(new_cluster, adopt, release, unclea
     assert kafka.topic("orders")[0]["isr"] == [longest.node_id]
     assert read_setting(kafka, setting) == "false"
     assert [it.value() for it in consume(start_in_sync(kafka), "orders")] == values
-    if unclean != "file":
-        (command,) = re.findall(rf"`(kafka-configs[^`]*{setting}[^`]*)`", notes)
-        print(command)
+    (command,) = re.findall(rf"`([^`]*kafka-configs[^`]*{setting}[^`]*)`", notes)
+    tool = shlex.join(java_command("kafka.admin.ConfigCommand", jars=jars("4.2.0")))
+    script = f'kafka-configs.sh() {{ {tool} "$@"; }}; {command.replace("HOST:PORT", longest.address)}'
+    subprocess.run(["bash", "-ec", script], check=True)
+    wait_for("the restored config", lambda: read_setting(kafka, setting) == "true")
 
 
 def read_setting(cluster, name):

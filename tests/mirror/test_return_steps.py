@@ -19,7 +19,6 @@ from sources import jars
 from users import acl
 
 from harness import damage, doctor
-from harness.commands import run_vltava
 from harness.object_store import FileStore
 from harness.processes import replicated_on, wait_for
 from harness.startup import refusal
@@ -293,14 +292,14 @@ class Stopped:
         """For each change of a file, the options with which strace kills the command before it."""
         code, others = self.run(victim, options, "--seccomp-bpf", f"-etrace={FILE_CALLS}")
         assert code == 0 and [it.finish() for it in others]
-        calls = re.findall(r'^(\d+) +(\w+)\((?:AT_FDCWD<[^>]*>, )?(?:\d+<|")(/[^">]*)',
-                           (self.backup / "trace").read_text(), re.MULTILINE)
-        # strace counts the calls of each thread.
+        # strace counts each thread's calls that name the path in any argument.
         counts, steps = Counter(), {}
-        for thread, call, path in calls:
-            if any(Path(path).is_relative_to(directory) for directory in directories(victim)):
-                counts[thread, call, path] += 1
-                steps[call, path, counts[thread, call, path]] = None
+        for thread, call, arguments in re.findall(r"^(\d+) +(\w+)\((.*)", (self.backup / "trace").read_text(), re.M):
+            paths = re.findall(r'(?:\d<|")(/[^">]*)', arguments)
+            if paths and any(Path(paths[0]).is_relative_to(directory) for directory in directories(victim)):
+                counts.update((thread, call, path) for path in set(paths))
+                # Any thread may sync a file, so only the first sync has a certain count.
+                steps[call, paths[0], 1 if "sync" in call else counts[thread, call, paths[0]]] = None
         return [(f"-P{path}", f"-etrace={call}", f"-einject={call}:signal=KILL:when={n}") for call, path, n in steps]
 
     def result(self):
