@@ -41,6 +41,11 @@ pub fn check_cluster(image: &ClusterImage, release: Release, findings: &mut Find
     if image.topic_id(SHARE_STATE_TOPIC).is_some() {
         findings.refuse(Refusal::ReservedTopic);
     }
+    if release == Release::V4_1 {
+        findings.note(
+            "Kafka 4.1 does not serve streams groups. An application with group.protocol=streams needs 4.2 or later",
+        );
+    }
 }
 
 /// Only for a node that has stopped.
