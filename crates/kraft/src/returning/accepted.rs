@@ -83,10 +83,15 @@ impl Translator {
             return None;
         }
         if names_foreign_class(config, text) {
-            self.lose(owner, format!("{name} is dropped, because Kafka does not start without the class that it names"));
+            self.lose(
+                owner,
+                format!("{name} is dropped, because Kafka does not start without the class that it names"),
+            );
             return None;
         }
         match value {
+            // Kafka 4.1 has no adaptive linger time.
+            ConfigValue::Number(-1) if release == Release::V4_1 && name.ends_with(".append.linger.ms") => None,
             ConfigValue::Number(number) if let Some((_, least, most)) = RANGES.iter().find(|it| it.0 == name) => {
                 let accepted = number.clamp(*least, *most);
                 if accepted != number {

@@ -1,7 +1,10 @@
 //! The dynamic configs that Kafka gets. It is the inverse of [`crate::configs`].
 
+use std::collections::BTreeSet;
+
 use vltava_metadata::configs::{broker_config, group_config, topic_config, topic_configs};
-use vltava_metadata::{ClusterImage, ConfigImage, ConfigResource};
+use vltava_metadata::{ClusterImage, ConfigImage, ConfigResource, Endpoint};
+use vltava_types::HostPort;
 
 use super::accepted::{Translator, UNCLEAN_ELECTION, is_true};
 use super::{Findings, Release};
@@ -10,8 +13,6 @@ use crate::state::TOPIC_RESOURCE;
 
 /// A note has no longer command.
 const MAX_TOPICS_IN_NOTE: usize = 10;
-
-const ALTER: &str = "kafka-configs.sh --bootstrap-server HOST:PORT --alter";
 
 /// The fields of Kafka's `ConfigRecord`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +28,7 @@ pub struct ConfigEntry {
 pub fn to_kafka(image: &ClusterImage, release: Release, findings: &mut Findings) -> Vec<ConfigEntry> {
     let mut translator = Translator::new(release);
     let mut entries = vec![];
+    let mut dropped = BTreeSet::new();
     for (resource, configs) in image.configs.iter() {
         let (resource_type, resource_name, kind) = match resource {
             ConfigResource::Topic(id) if let Some(name) = image.topic_name(*id) => {
@@ -41,9 +43,8 @@ pub fn to_kafka(image: &ClusterImage, release: Release, findings: &mut Findings)
         let owner = format!("{kind} {}", resource_name.escape_debug());
         let mut configs = ConfigImage::clone(configs);
         if resource_type == BROKER_RESOURCE {
-            use_dynamic_synonyms(&mut configs);
+            use_dynamic_synonyms(&mut configs, findings);
         }
-        configs.retain(|name, value| !is_withheld(resource, name, value));
         for (name, value) in configs {
             let config = match resource_type {
                 TOPIC_RESOURCE => topic_config(&name),
@@ -52,14 +53,20 @@ pub fn to_kafka(image: &ClusterImage, release: Release, findings: &mut Findings)
                 _ => None,
             };
             let value = match config {
+                _ if is_withheld(resource, &name, &value) => None,
                 Some(config) => translator.translate(owner.trim_end(), config, &value),
                 // Tools keep their own settings among a broker's.
                 None => matches!(resource_type, BROKER_RESOURCE | CLIENT_METRICS_RESOURCE).then_some(value),
             };
             if let Some(value) = value {
                 entries.push(ConfigEntry { resource_type, resource_name: resource_name.clone(), name, value });
+            } else if name != UNCLEAN_ELECTION || matches!(resource, ConfigResource::Broker(_)) {
+                dropped.insert(name.escape_debug().to_string());
             }
         }
+    }
+    if !dropped.is_empty() {
+        findings.note(format_args!("these dynamic configs are dropped: {}", Vec::from_iter(dropped).join(", ")));
     }
     // With eligible leader replicas, Kafka requires a value for the whole cluster.
     if cluster_default(image, MIN_INSYNC_REPLICAS).is_none() {
@@ -79,18 +86,30 @@ pub(super) fn cluster_default<'a>(image: &'a ClusterImage, name: &str) -> Option
 #[must_use]
 pub fn command_for_unclean_topics(image: &ClusterImage) -> Option<String> {
     let topics = unclean_topics(image).join(" ");
-    let alter = format!("{ALTER} --entity-type topics --entity-name $topic --add-config {UNCLEAN_ELECTION}=true");
-    (!topics.is_empty()).then(|| format!("for topic in {topics}; do {alter}; done"))
+    if topics.is_empty() {
+        return None;
+    }
+    let command = command_for_unclean(image, "--entity-type topics --entity-name=$topic");
+    Some(format!("for topic in {topics}; do {command}; done"))
 }
 
-pub(super) fn report_unclean_default(findings: &mut Findings) {
-    let command = format!("{ALTER} --entity-type brokers --entity-default --add-config {UNCLEAN_ELECTION}=true");
+pub(super) fn report_unclean_default(image: &ClusterImage, findings: &mut Findings) {
+    let command = command_for_unclean(image, "--entity-type brokers --entity-default");
     report_withheld("the brokers", &format!("`{command}`"), findings);
+}
+
+fn command_for_unclean(image: &ClusterImage, entity: &str) -> String {
+    let is_secured = |endpoint: &Endpoint| endpoint.security_protocol != "PLAINTEXT";
+    let endpoints = image.brokers.values().flat_map(|broker| broker.listeners.values());
+    let endpoint = endpoints.min_by_key(|endpoint| is_secured(endpoint));
+    let server = endpoint.map_or_else(|| "HOST:PORT".to_owned(), |it| HostPort::join(&it.host, it.port));
+    let login = if endpoint.is_some_and(is_secured) { " --command-config admin.properties" } else { "" };
+    format!("kafka-configs.sh --bootstrap-server {server}{login} --alter {entity} --add-config {UNCLEAN_ELECTION}=true")
 }
 
 fn report_unclean_elections(image: &ClusterImage, findings: &mut Findings) {
     if cluster_default(image, UNCLEAN_ELECTION).is_some_and(is_true) {
-        report_unclean_default(findings);
+        report_unclean_default(image, findings);
     }
     let count = unclean_topics(image).len();
     if MAX_TOPICS_IN_NOTE < count {
@@ -108,7 +127,8 @@ fn report_withheld(owners: &str, command: &str, findings: &mut Findings) {
 }
 
 fn unclean_topics(image: &ClusterImage) -> Vec<&str> {
-    let unclean = image.configs.iter().filter(|(_, configs)| configs.get(UNCLEAN_ELECTION).is_some_and(|it| is_true(it)));
+    let unclean =
+        image.configs.iter().filter(|(_, configs)| configs.get(UNCLEAN_ELECTION).is_some_and(|it| is_true(it)));
     let mut topics = Vec::from_iter(unclean.filter_map(|(resource, _)| match resource {
         ConfigResource::Topic(id) => image.topic_name(*id),
         _ => None,
@@ -130,12 +150,13 @@ fn is_withheld(resource: &ConfigResource, name: &str, value: &str) -> bool {
 
 /// Of the synonyms of a topic config, Kafka accepts only the first as a dynamic config. Without this, a dynamic
 /// `log.retention.hours` would give way to the default, and Kafka would delete records early.
-fn use_dynamic_synonyms(configs: &mut ConfigImage) {
+fn use_dynamic_synonyms(configs: &mut ConfigImage, findings: &mut Findings) {
     for (first, others) in topic_configs().iter().filter_map(|config| config.synonyms.split_first()) {
         for other in others {
             let Some(number) = configs.remove(other.name).and_then(|text| text.trim().parse::<i64>().ok()) else {
                 continue;
             };
+            findings.note(format_args!("the dynamic config {} gives way to {}", other.name, first.name));
             let scaled = number.saturating_mul(other.scale).max(-1);
             configs.entry(first.name.to_owned()).or_insert_with(|| scaled.to_string());
         }

@@ -27,7 +27,7 @@ use super::configs::{cluster_default, report_unclean_default};
 use super::{Findings, Release};
 use file::File;
 pub use logins::{JaasEntry, records_for_nodes};
-pub use nodes::{Certificate, introduction, taken_ports};
+pub use nodes::{Certificate, introduction, spare_ports};
 
 /// What a node tells all others: its addresses and principals. It has no secret.
 pub type Introduction = BTreeMap<String, String>;
@@ -105,6 +105,9 @@ pub fn properties(
     }
     let mut file = accepted_settings(config, cluster, findings);
     file.set("node.id", node_id);
+    if !config.roles.broker {
+        nodes::adopt_rules_of_brokers(cluster, &mut file);
+    }
     set_paths(config, &referenced.working_directory, &mut file);
     fit_internal_topics(cluster, &mut file);
     fit_related_settings(config, &mut file);
@@ -137,9 +140,9 @@ fn accepted_settings(config: &BrokerConfig, cluster: &Cluster<'_>, findings: &mu
     }
     translator.report(findings);
     if file.get(UNCLEAN_ELECTION).is_some_and(is_true) {
-        file.0.remove(UNCLEAN_ELECTION);
+        file.remove(UNCLEAN_ELECTION);
         if cluster_default(cluster.image, UNCLEAN_ELECTION).is_none() {
-            report_unclean_default(findings);
+            report_unclean_default(cluster.image, findings);
         }
     }
     file
@@ -215,6 +218,9 @@ fn report_differences(config: &BrokerConfig, cluster: &Cluster<'_>, findings: &m
              the topic config flush.messages=1 it flushes each write, which is slow",
         );
     }
+    if config.properties.contains_key("config.providers") {
+        findings.note("Kafka's properties file has the current values of config providers, and not the references");
+    }
     if config.http.is_some() || config.console_https_listener().is_some() {
         findings.note("Kafka has no web console, /metrics, /livez or /readyz. Its metrics are in JMX");
     }
@@ -222,6 +228,7 @@ fn report_differences(config: &BrokerConfig, cluster: &Cluster<'_>, findings: &m
         findings.note("Kafka has no balancer: it moves no replicas to new brokers, or away from lost ones");
     }
     if 1 < image.brokers.len() && !config.properties.contains_key("broker.session.timeout.ms") {
-        findings.note("Kafka replaces a silent broker after 9 seconds instead of 2, by its own broker.session.timeout.ms");
+        findings
+            .note("Kafka replaces a silent broker after 9 seconds instead of 2, by its own broker.session.timeout.ms");
     }
 }

@@ -17,6 +17,10 @@ impl File {
         self.0.insert(name.to_owned(), value.to_string());
     }
 
+    pub fn remove(&mut self, name: &str) {
+        self.0.remove(name);
+    }
+
     /// The value that a listener sees.
     pub fn of_listener(&self, listener: &str, name: &str) -> Option<&str> {
         self.get(&prefixed(listener, name)).or_else(|| self.get(name))

@@ -49,7 +49,10 @@ pub(super) fn write(
     }
     file.set("listeners", join(bound.iter().map(|it| format!("{}://{}", it.name, it.bind))));
     file.set("advertised.listeners", join(bound.iter().map(|it| format!("{}://{}", it.name, it.advertised))));
-    file.set("listener.security.protocol.map", join(all.iter().map(|it| format!("{}:{}", it.name, it.protocol.name()))));
+    file.set(
+        "listener.security.protocol.map",
+        join(all.iter().map(|it| format!("{}:{}", it.name, it.protocol.name()))),
+    );
     all
 }
 
@@ -59,7 +62,8 @@ fn as_advertised(config: &BrokerConfig, cluster: &Cluster<'_>, listener: &Listen
     let written = config.values().list("advertised.listeners");
     let is_written = written.iter().filter_map(|text| HostPort::parse(text)).any(|address| address.host == *host);
     let registered = cluster.image.broker(config.node_id).and_then(|broker| broker.listeners.get(&listener.name));
-    let is_known = is_written || listener.bind.host == *host || registered.is_none_or(|endpoint| endpoint.host == *host);
+    let is_known =
+        is_written || listener.bind.host == *host || registered.is_none_or(|endpoint| endpoint.host == *host);
     let mut listener = listener.clone();
     if !is_known || listener.advertised.is_wildcard() {
         listener.advertised.host.clear();
@@ -107,7 +111,13 @@ fn inter_broker_listener(
         listener.advertised = loopback(port);
     }
     copy_tls_settings(config, name, present.security_protocol, &listener, file);
-    report_new(config, plan, &listener, &format!("Kafka's brokers cannot use listener {name} among themselves"), findings);
+    report_new(
+        config,
+        plan,
+        &listener,
+        &format!("Kafka's brokers cannot use listener {name} among themselves"),
+        findings,
+    );
     Some(listener)
 }
 

@@ -23,6 +23,7 @@ const PACKAGE: &str = "org.apache.kafka.common.security";
 const PLAIN: &str = "PLAIN";
 const OAUTHBEARER: &str = "OAUTHBEARER";
 const MECHANISMS: [&str; 4] = [PLAIN, "SCRAM-SHA-256", "SCRAM-SHA-512", OAUTHBEARER];
+const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
 const ENABLED: &str = "sasl.enabled.mechanisms";
 
 /// A random suffix follows, so that no client has the name already.
@@ -42,7 +43,8 @@ pub type JaasEntry = (String, Options);
 pub fn records_for_nodes(cluster: &Cluster<'_>) -> Vec<MetadataRecord> {
     let (mut records, stored) = (vec![], &cluster.image.scram_credentials);
     for user in stored.users().filter(|user| is_generated(user)) {
-        let deletion = |mechanism| MetadataRecord::ScramCredential { user: user.to_owned(), mechanism, credential: None };
+        let deletion =
+            |mechanism| MetadataRecord::ScramCredential { user: user.to_owned(), mechanism, credential: None };
         records.extend(stored.of_user(user).map(|(mechanism, _)| deletion(mechanism)));
     }
     if let BrokerAccess::Scram(mechanism) = Plan::new(cluster).brokers {
@@ -62,20 +64,22 @@ pub(super) fn write(
     findings: &mut Findings,
 ) {
     // These served the logins that the generated one replaces.
-    let is_replaced = |name: &str| name.starts_with("sasl.mechanism.") || name == "sasl.client.callback.handler.class";
-    file.0.retain(|name, _| !is_replaced(name));
+    let replaced = ["sasl.mechanism.", "sasl.client.callback.", "sasl.login.", "sasl.oauthbearer.token.endpoint."];
+    file.0.retain(|name, _| !replaced.iter().any(|part| name.contains(part)));
     for listener in listeners.iter().filter(|listener| listener.protocol.uses_sasl()) {
-        let name = &listener.name;
-        let mut entries = BTreeMap::new();
-        if listener.is_for_clients {
-            entries = entries_for_clients(config, referenced, name, file, findings);
+        let name = listener.name.as_str();
+        let mut entries = if listener.is_for_clients {
+            entries_for_clients(config, referenced, name, file, findings)
         } else {
             file.0.retain(|setting, _| !(setting.starts_with(&prefixed(name, "")) && setting.contains(".sasl.")));
-        }
-        let role = match () {
-            () if file.get("controller.listener.names") == Some(name) => Some(("controller", "controllers")),
-            () if file.get("inter.broker.listener.name") == Some(name) => Some(("inter.broker", "brokers")),
-            () => None,
+            BTreeMap::new()
+        };
+        let role = if file.get("controller.listener.names") == Some(name) {
+            Some(("controller", "controllers"))
+        } else if file.get("inter.broker.listener.name") == Some(name) {
+            Some(("inter.broker", "brokers"))
+        } else {
+            None
         };
         if let Some((role, purpose)) = role {
             // Controllers cannot use SCRAM, whose users they know only once they have elected a leader.
@@ -120,7 +124,8 @@ fn entries_for_clients(
     file: &mut File,
     findings: &mut Findings,
 ) -> BTreeMap<&'static str, Options> {
-    for other in listed_mechanisms(config, listener).iter().filter(|it| !it.is_empty() && !MECHANISMS.contains(&&***it)) {
+    let is_unknown = |name: &String| !name.is_empty() && !MECHANISMS.contains(&name.as_str());
+    for other in listed_mechanisms(config, listener).into_iter().filter(is_unknown) {
         findings.note(format_args!("{other} stays off, as in Vltava. To offer it, add it to {ENABLED} of {listener}"));
     }
     let mut entries = BTreeMap::new();
@@ -139,14 +144,18 @@ fn entries_for_clients(
     }
     let keys_url = "sasl.oauthbearer.jwks.endpoint.url";
     let keys_url = file.get(&of_mechanism(listener, OAUTHBEARER, keys_url)).or(file.of_listener(listener, keys_url));
-    if entries.contains_key(OAUTHBEARER) && keys_url.is_some() {
+    if let Some(keys_url) = keys_url
+        && let Some(options) = entries.get_mut(OAUTHBEARER)
+    {
+        findings.note(format_args!(
+            "Kafka starts with OAUTHBEARER only after `export KAFKA_OPTS='-D{ALLOWED_URLS}={keys_url}'`. Separate the \
+             URLs of several listeners with commas"
+        ));
+        // With options, Kafka would log in with them at its start.
+        options.clear();
         // Kafka's default handler accepts unsigned tokens.
         let handler = format!("{PACKAGE}.oauthbearer.OAuthBearerValidatorCallbackHandler");
         file.set(&of_mechanism(listener, OAUTHBEARER, "sasl.server.callback.handler.class"), handler);
-        findings.note(
-            "Kafka starts with OAUTHBEARER only if KAFKA_OPTS has -Dorg.apache.kafka.sasl.oauthbearer.allowed.urls= \
-             with the URLs of the sasl.oauthbearer.* settings, separated by commas",
-        );
     }
     entries
 }
@@ -159,8 +168,14 @@ fn add_login(options: &mut Options, mechanism: &str, user: String, password: Str
     options.insert("password".to_owned(), password);
 }
 
-fn write_super_users(config: &BrokerConfig, cluster: &Cluster<'_>, plan: &Plan, file: &mut File, findings: &mut Findings) {
-    let authorizer = nodes::authorizer(config);
+fn write_super_users(
+    config: &BrokerConfig,
+    cluster: &Cluster<'_>,
+    plan: &Plan,
+    file: &mut File,
+    findings: &mut Findings,
+) {
+    let authorizer = nodes::authorizer(&file.0);
     // A controller's dry run does not know the brokers' plan.
     if plan.controller_protocol.uses_sasl() || (plan.needs_login() && config.roles.broker) {
         let role = if authorizer.is_some() { "super user" } else { "user" };
@@ -173,6 +188,9 @@ fn write_super_users(config: &BrokerConfig, cluster: &Cluster<'_>, plan: &Plan, 
     file.set("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
     let mut users = authorizer.super_users.clone();
     users.retain(|principal| !principal.strip_prefix("User:").is_some_and(is_generated));
+    if !plan.principals.is_subset(&users) {
+        findings.note("the principals of the nodes' certificates become super users, as Kafka's nodes need");
+    }
     users.extend(plan.principals.iter().cloned());
     if plan.needs_login() {
         users.insert(format!("User:{}", user(cluster)));
@@ -238,7 +256,9 @@ fn scram_credential(mechanism: ScramMechanism, password: &str, salt: &str) -> Sc
     ScramCredential {
         salt: salt.into(),
         iterations: ITERATIONS.into(),
-        stored_key: digest::digest(signature.digest_algorithm(), hmac::sign(&key, b"Client Key").as_ref()).as_ref().into(),
+        stored_key: digest::digest(signature.digest_algorithm(), hmac::sign(&key, b"Client Key").as_ref())
+            .as_ref()
+            .into(),
         server_key: hmac::sign(&key, b"Server Key").as_ref().into(),
     }
 }

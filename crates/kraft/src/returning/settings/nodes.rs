@@ -7,15 +7,16 @@
 //! certificate, and for the generated login. Where nodes would look like clients, they get that login instead.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 
 use vltava_acl::{Authorizer, Operation, Requester, Resource};
-use vltava_config::{BrokerConfig, HostPort, NodeListener, SecurityProtocol};
+use vltava_config::{BrokerConfig, HostPort, NodeListener, SecurityProtocol, Values};
 use vltava_metadata::ClusterImage;
 use vltava_metadata::scram::ScramMechanism;
 
+use super::file::File;
 use super::logins::accepted_mechanisms;
 use super::{Cluster, Introduction};
-use crate::returning::accepted::is_true;
 
 const ANONYMOUS: &str = "User:ANONYMOUS";
 
@@ -34,6 +35,11 @@ const BROKER_ACCESS: &str = "broker.access";
 const BROKER_UNUSABLE: &str = "broker.unusable";
 pub(super) const BROKER_MISNAMED: &str = "broker.misnamed";
 pub(super) const BROKER_SPARE_PORT: &str = "broker.spare.port";
+
+/// Vltava's brokers enforce these, and Kafka's controllers do too. A controller without the authorizer would let every
+/// client change topics and configs. A broker's introduction has them under their own names.
+const ENFORCED_BY_CONTROLLERS: [&str; 4] =
+    ["allow.everyone.if.no.acl.found", "authorizer.class.name", "delete.topic.enable", "super.users"];
 
 /// The certificate that a node presents on one listener.
 #[derive(Clone, Debug, Default)]
@@ -106,6 +112,11 @@ pub fn introduction(
         let certificate = certificates.get(&listener.name);
         tell(BROKER_ACCESS, &broker_access(config, &listener.name, listener.security_protocol, certificate));
         tell(BROKER_SPARE_PORT, &spare_ports[1].to_string());
+        for name in ENFORCED_BY_CONTROLLERS {
+            if let Some(value) = config.properties.get(name) {
+                tell(name, value);
+            }
+        }
         if certificate.is_some_and(|own| is_misnamed(config, &listener.name, own)) {
             tell(BROKER_MISNAMED, "");
         }
@@ -118,12 +129,21 @@ pub fn introduction(
     introduction
 }
 
-/// The ports that this node's settings give to something.
-#[must_use]
-pub fn taken_ports(config: &BrokerConfig) -> BTreeSet<u16> {
+/// Two ports for new listeners, above all that the nodes have registered.
+///
+/// Nodes with different ports may share a machine, so each of those chooses from its own pairs.
+pub fn spare_ports(config: &BrokerConfig, image: &ClusterImage, is_free: impl Fn(u16) -> bool) -> Option<[u16; 2]> {
+    let nodes = || image.brokers.values();
+    let peer_ports = BTreeSet::from_iter(nodes().map(|node| node.peer.port).chain([config.peer.advertised.port]));
+    let rank = peer_ports.range(..config.peer.advertised.port).count();
+    let registered = nodes().flat_map(|node| node.listeners.values().map(|endpoint| endpoint.port));
+    let highest = registered.chain(peer_ports.iter().copied()).max()?;
     let lists = config.properties.iter().filter(|(name, _)| name.contains("listener") || name.contains(".quorum."));
-    let addresses = lists.flat_map(|(_, list)| list.split(',')).filter_map(|text| text.rsplit_once(':'));
-    addresses.filter_map(|(_, port)| port.trim().parse().ok()).collect()
+    let addresses = lists.flat_map(|(_, list)| list.split(',')).filter_map(HostPort::parse);
+    let configured = BTreeSet::from_iter(addresses.map(|address| address.port));
+    let pairs = (highest..u16::MAX - 1).step_by(2).map(|port| [port + 1, port + 2]);
+    let mut own_pairs = pairs.skip(rank).step_by(peer_ports.len());
+    own_pairs.find(|pair| pair.iter().all(|port| !configured.contains(port) && is_free(*port)))
 }
 
 impl Plan {
@@ -158,6 +178,17 @@ impl Plan {
 
     pub fn needs_login(&self) -> bool {
         self.controller_protocol.uses_sasl() || self.brokers != BrokerAccess::Unchanged
+    }
+}
+
+/// For a dedicated controller.
+pub(super) fn adopt_rules_of_brokers(cluster: &Cluster<'_>, file: &mut File) {
+    let Some(broker) = cluster.nodes.values().find(|node| node.contains_key(BROKER_ACCESS)) else { return };
+    for name in ENFORCED_BY_CONTROLLERS {
+        match broker.get(name) {
+            Some(value) => file.set(name, value),
+            None => file.remove(name),
+        }
     }
 }
 
@@ -196,7 +227,7 @@ fn controller_principal(config: &BrokerConfig, listener: &NodeListener, own: Opt
     if listener.security_protocol.uses_sasl() {
         return None;
     }
-    let authorizer = authorizer(config);
+    let authorizer = authorizer(&config.properties);
     if !config.authenticates(&listener.name, listener.security_protocol) {
         return authorizer.is_none_or(|it| it.super_users.contains(ANONYMOUS)).then(|| ANONYMOUS.to_owned());
     }
@@ -213,7 +244,7 @@ fn broker_access(config: &BrokerConfig, name: &str, protocol: SecurityProtocol, 
         let preferred = ["SCRAM-SHA-512", "SCRAM-SHA-256"].into_iter().find(|scram| enabled.contains(scram));
         return format!("sasl {}", preferred.unwrap_or("PLAIN"));
     }
-    let Some(authorizer) = authorizer(config) else { return "open".to_owned() };
+    let Some(authorizer) = authorizer(&config.properties) else { return "open".to_owned() };
     if !config.authenticates(name, protocol) {
         return match authorizer {
             _ if authorizer.super_users.contains(ANONYMOUS) => "open",
@@ -239,14 +270,14 @@ fn has_rights(access: &str, image: &ClusterImage) -> bool {
     }
     let authorizer = Authorizer { super_users: BTreeSet::new(), allow_everyone_if_no_acl_found: access != "anonymous" };
     // Only ACLs for all hosts count.
-    let requester = Requester { principal: ANONYMOUS, host: "" };
+    let requester = Requester { principal: ANONYMOUS, address: Ipv4Addr::UNSPECIFIED.into() };
     authorizer.decide(&image.acls, requester, Operation::ClusterAction, Resource::CLUSTER).is_allowed()
 }
 
-pub(super) fn authorizer(config: &BrokerConfig) -> Option<Authorizer> {
-    config.values().text("authorizer.class.name")?;
-    let listed = config.values().text("super.users").unwrap_or_default();
+pub(super) fn authorizer(properties: &BTreeMap<String, String>) -> Option<Authorizer> {
+    let values = Values::new(properties);
+    values.text("authorizer.class.name")?;
+    let listed = values.text("super.users").unwrap_or_default();
     let super_users = listed.split(';').map(str::trim).filter(|user| !user.is_empty()).map(str::to_owned).collect();
-    let allows = config.properties.get("allow.everyone.if.no.acl.found").is_some_and(|value| is_true(value));
-    Some(Authorizer { super_users, allow_everyone_if_no_acl_found: allows })
+    Some(Authorizer { super_users, allow_everyone_if_no_acl_found: values.boolean("allow.everyone.if.no.acl.found") })
 }
