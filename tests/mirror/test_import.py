@@ -7,13 +7,15 @@ import shutil
 import signal
 import subprocess
 import time
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
 import pytest
 from confluent_kafka import Consumer, ShareConsumer, TopicCollection
 from confluent_kafka.admin import AdminClient
 from mirroring import TIMEOUT, commit, committed, producer, purge, run
+from share_group import ShareGroup
+from shares import ACCEPT, REJECT, RELEASE
 from sources import ZooKeeperCluster, jars
 
 from harness import doctor
@@ -490,7 +492,49 @@ def test_only_a_node_that_logs_in_can_report_to_the_voters(new_kafka, take_over)
 
 
 @pytest.mark.long
-def test_the_progress_of_share_groups_is_left_behind_only_on_request(new_kafka, take_over):
+@pytest.mark.parametrize("end", ["stopped", "killed"])
+def test_share_groups_go_on_although_a_replica_is_stale_and_a_broker_restarts(new_kafka, take_over, end):
+    kafka = new_kafka(brokers=3, separate_controller=True, share_coordinator_state_topic_num_partitions="3").start()
+    jobs = ShareGroup(kafka, replicas=[2, 3])
+    jobs.produce(*[b"job"] * 6)
+    jobs.drain(kafka, dict.fromkeys(range(6), 1), released=range(1, 6))
+    kafka.wait_in_sync("__consumer_offsets")
+    kafka.brokers[0].stop()
+    jobs.heartbeat()
+    jobs.member().process(RELEASE, ACCEPT, REJECT, RELEASE, ACCEPT).close()
+    jobs.heartbeat(-1)
+    jobs.produce(b"new")
+    for node in [*kafka.brokers[1:], *kafka.controllers]:
+        node.kill() if end == "killed" else node.stop()
+    originals, vltava = checksums(kafka), take_over(kafka)
+
+    # Each broker is killed after the quorum has formed, and before it links its logs.
+    rename = "rename,renameat,renameat2"
+    trace = ["strace", "-f", "-o", os.devnull, f"-einject={rename}:signal=KILL", f"-etrace={rename}"]
+    vltava.controllers[0].start()
+    with ExitStack() as stack:
+        killed = []
+        for node in vltava.brokers:
+            overrides = [f"--override={name}={value}" for name, value in node.settings.items()]
+            command = [*trace, "-P", node.data / f"{ORIGINALS}-moving", binary(), "serve", *overrides]
+            killed.append(stack.enter_context(subprocess.Popen(command, stderr=subprocess.DEVNULL)))
+            stack.callback(killed[-1].terminate)
+        assert [process.wait(TIMEOUT) for process in killed] == [-signal.SIGKILL] * 3
+
+    vltava.start().wait_in_sync("jobs", "__consumer_offsets")
+    jobs.drain(vltava, {1: 3, 4: 3, 6: 1})
+    assert not vltava.topic("__share_group_state")
+    findings = [it for it in doctor.findings(vltava.bootstrap) if it.startswith(("warn", "crit"))]
+    assert [it for it in findings if not re.search("keeps Kafka's files|nearly full|is the only voter", it)] == []
+    vltava.stop()
+    for node in vltava.nodes:
+        assert not re.findall(".*(?:ERROR|set aside|corrupt(?!=0)).*", node.log_text())
+        import_kafka(node, "--revert")
+    assert checksums(kafka) == originals
+
+
+@pytest.mark.long
+def test_the_progress_of_share_groups_is_left_behind_only_on_request(new_kafka, take_over, tmp_path):
     kafka = new_kafka(share_coordinator_state_topic_num_partitions="1").start()
     create_topic(kafka, "jobs")
     with closing(ShareConsumer({"bootstrap.servers": kafka.bootstrap, "group.id": "workers"})) as worker:
@@ -498,10 +542,14 @@ def test_the_progress_of_share_groups_is_left_behind_only_on_request(new_kafka, 
         wait_for("a job", lambda: produce(kafka, "jobs", [{"value": b"job"}]) and len(worker.poll(1)), TIMEOUT)
     jobs = values(kafka, "jobs")
     kafka.stop()
+    (kafka.brokers[0].data / "__share_group_state-0").rename(tmp_path / "lost")
     originals = checksums(kafka)
-    assert "group workers has some. To go on without that, add queues" in refusal(take_over(kafka).brokers[0])
+    said = refusal(take_over(kafka).brokers[0])
+    assert "no broker has the log of __share_group_state-0" in said and "add queues" in said
     assert checksums(kafka) == originals
+    (tmp_path / "lost").rename(kafka.brokers[0].data / "__share_group_state-0")
     vltava = take_over(kafka, vltava_import_leave_behind="queues").start()
+    assert "jobs" not in run(vltava, "queues describe workers").stdout
     assert "leaves behind the progress of share groups" in vltava.brokers[0].log_text()
     assert values(vltava, "jobs") == jobs and not vltava.topic("__share_group_state")
     context = {"topic": "jobs", "partition": "0", "offset": "0", "group": "workers"}

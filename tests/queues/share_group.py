@@ -12,7 +12,7 @@ from endpoint import GROUP, Endpoint
 from harness import wire
 from harness.processes import Broker, Cluster, wait_for
 from message_schemas import Message, schema
-from shares import CLOSE, OPEN, RECORD_LIMIT, RENEW, acquired
+from shares import ACCEPT, CLOSE, OPEN, RECORD_LIMIT, RELEASE, RENEW, acquired
 
 TIMEOUT_MS = 60_000
 DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name"
@@ -116,6 +116,28 @@ class ShareGroup:
     def member(self, partition: int = 0) -> "Member":
         self.members.append(Member(self, partition))
         return self.members[-1]
+
+    def drain(self, cluster: Cluster, expected: dict[int, int], released: Sequence[int] = ()) -> None:
+        """The cluster must deliver exactly these offsets, with these counts. Accepts all but `released`."""
+        self.cluster = cluster
+        self.heartbeat()
+        member = self.member()
+        _, member.version = cluster.ask(wire.api_versions)[schema("ShareFetchRequest", 1).key]
+        taken: dict[int, int] = {}
+
+        def has_all() -> bool:
+            response = member.fetch(BatchSize=500, MaxBytes=1 << 20)
+            taken.update(acquired(response))
+            return not errors(response) and not acquired(response) and len(taken) >= len(expected)
+
+        try:
+            wait_for(f"the records of {self.name}", has_all)
+        finally:
+            assert taken == expected, taken
+        for offset in sorted(taken):
+            member.acknowledge(offset, RELEASE if offset in released else ACCEPT)
+        member.close()
+        self.heartbeat(-1)
 
     def details(self) -> Details | None:
         """Of partition 0. None while its coordinator or its leader does not respond."""

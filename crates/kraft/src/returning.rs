@@ -1,5 +1,6 @@
 //! The decisions of a return to Apache Kafka (ADR 32).
 
+mod accepted;
 mod checks;
 pub mod configs;
 mod node;
@@ -17,6 +18,7 @@ use std::fmt::Display;
 
 pub use checks::{check_cluster, check_logs, check_stop};
 pub use node::{Log, Node};
+pub(crate) use plan::batches;
 pub use plan::{Append, Plan, Stopped, metadata_end};
 pub use refusal::Refusal;
 pub use release::{Release, UnknownRelease};

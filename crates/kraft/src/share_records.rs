@@ -14,7 +14,7 @@ use vltava_coordinator::records::share_group::{put_partition, read_partition};
 use vltava_coordinator::records::{LogRecord, RecordError};
 use vltava_types::{Offset, PartitionIndex, TopicId, TopicPartition, Uuid};
 
-const SNAPSHOT: i16 = 0;
+pub(crate) const SNAPSHOT: i16 = 0;
 const UPDATE: i16 = 1;
 
 /// `ShareGroupStatePartitionMetadata`
@@ -125,7 +125,12 @@ impl State {
         let start_offset = Some(Offset(reader.i64()?)).filter(|offset| Offset(0) <= *offset);
         reader.take(timestamps * size_of::<i64>())?;
         let batches = read_array(&mut reader, StateBatch::read)?;
-        skip_tags(&mut reader).map(|()| Self { start_offset, batches })
+        skip_tags(&mut reader)?;
+        // The early access of Kafka 4.0 had other fields under the same version.
+        if !reader.0.is_empty() {
+            return Err(RecordError::InvalidLength);
+        }
+        Ok(Self { start_offset, batches })
     }
 }
 
@@ -154,6 +159,14 @@ impl PartitionList {
         let mut reader = open(value, "a share group's list of partitions")?;
         let list = Self { initializing: read_topics(&mut reader)?, initialized: read_topics(&mut reader)? };
         Ok(Some((key.string("group")?, list)))
+    }
+
+    pub fn partitions(&self) -> BTreeSet<TopicPartition> {
+        let mut partitions = BTreeSet::new();
+        for (&topic_id, (_, indexes)) in self.initializing.iter().chain(&self.initialized) {
+            partitions.extend(indexes.iter().map(|&partition| TopicPartition { topic_id, partition }));
+        }
+        partitions
     }
 
     pub fn encode(&self, group_id: &str) -> LogRecord {

@@ -2,7 +2,7 @@
 //!
 //! 1. The node locks and examines its directories. A refusal up to here changes nothing.
 //! 2. It reports to the voters. Once all nodes have, the voter with the most recent metadata log compares the replicas
-//!    of compacted topics.
+//!    of compacted topics, and converts the progress of share groups.
 //! 3. That voter converts its metadata log, links its logs and starts as the only voter of a recovered quorum.
 //! 4. The other nodes see it run. They link their logs, and join with empty metadata logs.
 //!
@@ -14,6 +14,7 @@ mod answers;
 mod comparison;
 mod empty_node;
 mod examination;
+mod queues;
 mod rendezvous;
 
 use std::collections::BTreeSet;
@@ -26,16 +27,17 @@ use vltava_broker::security::Security;
 use vltava_host::log::info;
 use vltava_host::{fs, random, task};
 use vltava_metadata::ClusterImage;
+use vltava_metadata::controller::CONSUMER_OFFSETS_TOPIC;
 use vltava_metadata::recovery::Recovery;
 use vltava_quorum::{StoredMember, recovery};
 use vltava_storage::import::{KafkaDirectory, KafkaLock, LinkPlan, Stage};
-use vltava_storage::{MetaProperties, StorageError, Survey};
-use vltava_types::{BrokerEpoch, IncarnationId};
+use vltava_storage::{MetaProperties, PartitionName, StorageError, Survey};
+use vltava_types::{BrokerEpoch, IncarnationId, PartitionIndex};
 
 use super::exchange::questions;
 use super::{initial_users, preflight, quorum_config, stopped};
 pub use examination::Examination;
-use rendezvous::Rendezvous;
+use rendezvous::{Founding, Rendezvous};
 
 /// Imports the node's directories if they are Kafka's and `vltava.import.kafka` is set.
 pub async fn run_if_requested(config: &BrokerConfig) -> anyhow::Result<()> {
@@ -51,7 +53,7 @@ pub async fn run_if_requested(config: &BrokerConfig) -> anyhow::Result<()> {
     let examination = Arc::new(examination);
     let rendezvous = Rendezvous::open(&examination, &security).await?;
     let outcome = match rendezvous.wait(&examination).await {
-        Ok(min_insync_replicas) => task::blocking(move || take_over(&examination, min_insync_replicas)).await,
+        Ok(founding) => task::blocking(move || take_over(&examination, founding.as_ref())).await,
         Err(error) => Err(error),
     };
     rendezvous.exchange.close().await;
@@ -83,6 +85,7 @@ pub fn revert(config: &BrokerConfig) -> anyhow::Result<Vec<PathBuf>> {
         bail!("the import of {} is being finalized, so Kafka's files are incomplete", directory.path().display());
     }
     directories.iter_mut().try_for_each(KafkaDirectory::begin_revert)?;
+    queues::discard(config)?;
     Ok(directories.iter_mut().filter_map(|directory| directory.revert().transpose()).collect::<Result<_, _>>()?)
 }
 
@@ -178,9 +181,11 @@ fn prepare(config: BrokerConfig) -> anyhow::Result<Found> {
 
 const REFUSED: &str = "cannot import from Apache Kafka; nothing was changed";
 
-/// `min_insync_replicas` is set if this node forms the quorum.
-fn take_over(examination: &Examination, min_insync_replicas: Option<i32>) -> anyhow::Result<()> {
-    let image = min_insync_replicas.map(|minimum| first_image(examination, minimum)).transpose()?;
+/// `founding` is set if this node forms the quorum.
+fn take_over(examination: &Examination, founding: Option<&Founding>) -> anyhow::Result<()> {
+    let image = founding.map(|founding| first_image(examination, founding)).transpose()?;
+    let name = |index| PartitionName::new(CONSUMER_OFFSETS_TOPIC, PartitionIndex(index));
+    let appends = queues::stored(examination)?.into_iter().map(|(index, batches)| (name(index), batches)).collect();
     let Examination { config, metadata, .. } = examination;
     let broker_epoch = metadata.broker(config.node_id).map_or(BrokerEpoch::NONE, |broker| broker.broker_epoch);
     let is_tiered = &|topic: &str| metadata.is_tiered(topic);
@@ -188,7 +193,7 @@ fn take_over(examination: &Examination, min_insync_replicas: Option<i32>) -> any
     let (mut directories, member) = (examination.directories.clone(), quorum_config(config, IncarnationId::ZERO));
     let mut convert = || {
         directories.iter_mut().try_for_each(KafkaDirectory::move_originals)?;
-        directories.iter().try_for_each(|directory| directory.link(&plan))?;
+        directories.iter().try_for_each(|directory| directory.link_and_append(&plan, &appends))?;
         match &image {
             Some(image) => recovery::install_image(&member, image)?,
             None => recovery::install_empty_log(&member)?,
@@ -198,12 +203,13 @@ fn take_over(examination: &Examination, min_insync_replicas: Option<i32>) -> any
     convert().context(
         "the import from Apache Kafka is interrupted; remove the cause and start again, or run `vltava import-kafka --revert`",
     )?;
+    queues::discard(config)?;
     info!("imported this node's directories from Apache Kafka; `vltava import-kafka --revert` gives them back");
     Ok(())
 }
 
-fn first_image(examination: &Examination, min_insync_replicas: i32) -> anyhow::Result<ClusterImage> {
-    let converted = examination.convert(min_insync_replicas);
+fn first_image(examination: &Examination, founding: &Founding) -> anyhow::Result<ClusterImage> {
+    let converted = examination.convert(founding.min_insync_replicas);
     examination.check(&converted)?;
     let (voters, lost) = (BTreeSet::from_iter(examination.voters().into_keys()), &examination.lost);
     let mut recovery = Recovery::default();
@@ -214,6 +220,9 @@ fn first_image(examination: &Examination, min_insync_replicas: i32) -> anyhow::R
         recovery.voters = &voters - lost;
     }
     let mut image = recovery.image(&converted.image).context(REFUSED)?;
+    for append in &founding.queue_appends {
+        image.replay(&append.only_candidate());
+    }
     if !recovery.is_complete {
         stopped::pause_automation(&mut image);
     }

@@ -69,7 +69,9 @@ pub fn preview(config: BrokerConfig, release: Release, output: &Output) -> anyho
         check_stop(image, node_id, &node, &mut findings);
     }
     configs::to_kafka(image, release, &mut findings);
-    queues::report(&Vec::from_iter(node.logs.into_values().flat_map(|log| log.queue_records)), release, &mut findings);
+    for log in node.logs.values() {
+        queues::report(&log.queue_records, release, &mut findings);
+    }
     if let Err(error) = output.check(config) {
         findings.refuse(format_args!("{error:#}"));
     }

@@ -16,7 +16,7 @@ use crate::{CallError, Plane};
 use messages::import_client::ImportClient;
 use messages::import_server::{Import, ImportServer};
 use messages::{AnnounceResponse, PollRequest, PollResponse};
-pub use messages::{Announcement, Answer, Entry, EpochStart, Kind, OffsetRange, Question};
+pub use messages::{Announcement, Answer, Entry, EpochStart, Kind, OffsetRange, Question, QueueAppends, QueueLog};
 
 /// Enough for a million entries or epochs.
 pub const MAX_MESSAGE_BYTES: usize = 32 << 20;
@@ -33,6 +33,18 @@ impl Question {
     #[must_use]
     pub fn log(&self) -> Option<TopicPartition> {
         read_partition(&self.topic_id, self.partition).ok()
+    }
+}
+
+impl QueueAppends {
+    #[must_use]
+    pub fn to_bytes(&self) -> Vec<u8> {
+        prost::Message::encode_to_vec(self)
+    }
+
+    #[must_use]
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        prost::Message::decode(bytes).ok()
     }
 }
 

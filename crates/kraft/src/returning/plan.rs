@@ -54,6 +54,8 @@ pub struct Append {
     pub leader_epoch: LeaderEpoch,
     pub base_offset: Offset,
     pub batches: Bytes,
+    /// The batches repeat the log's live records, and Kafka must not read the earlier ones.
+    pub is_log_start: bool,
 }
 
 /// Where a copy of the metadata log ends.
@@ -187,6 +189,7 @@ impl Stopped<'_> {
                     leader_epoch,
                     base_offset,
                     batches: batches(&records, base_offset, leader_epoch, self.now),
+                    is_log_start: topic == CONSUMER_OFFSETS_TOPIC && converted.restated.contains(&partition),
                 });
             }
         }
@@ -225,7 +228,7 @@ impl Stopped<'_> {
     }
 }
 
-pub(super) fn batches(records: &[LogRecord], base_offset: Offset, epoch: LeaderEpoch, now: TimestampMs) -> Bytes {
+pub(crate) fn batches(records: &[LogRecord], base_offset: Offset, epoch: LeaderEpoch, now: TimestampMs) -> Bytes {
     let (mut bytes, mut next_offset) = (vec![], base_offset);
     let mut records = records.iter().peekable();
     while records.peek().is_some() {

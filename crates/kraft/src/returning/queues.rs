@@ -124,6 +124,9 @@ fn report_losses(records: &[LogRecord], groups: &Groups, release: Release, findi
              rewritten for Kafka. Start the cluster, stop the group's application, and let the transaction end"
         ));
     }
+    if release == Release::V4_1 && !groups.is_empty() {
+        findings.note("queues are a preview in Kafka 4.1, which cannot renew locks and reports no lag");
+    }
     for (group_id, partitions) in groups {
         let snapshots = || partitions.values().flatten();
         if snapshots().next().is_some() {

@@ -9,7 +9,7 @@ use vltava_storage::StorageError;
 use vltava_storage::import::Contents;
 use vltava_types::{LeaderEpoch, Offset, ProducerId};
 
-use super::Examination;
+use super::{Examination, queues};
 
 /// A log that the import carries over.
 pub(super) struct Replica {
@@ -31,9 +31,12 @@ pub(super) struct CleanupPolicy {
 /// Blocks on the disk. A broker without the log gives empty answers.
 pub(super) fn answer(examination: &Examination, question: &Question) -> Answer {
     let replica = question.log().and_then(|id| examination.replicas.get(&id));
-    let answer =
-        replica.map_or_else(|| Ok(Answer::default()), |replica| replica.answer(&examination.contents, question));
-    let answer = answer.unwrap_or_else(|error| Answer { error: Some(error.to_string()), ..Answer::default() });
+    let answer = match (queues::answer(examination, question), replica) {
+        (Some(answer), _) => answer.map_err(|error| format!("{error:#}")),
+        (None, Some(replica)) => replica.answer(&examination.contents, question).map_err(|error| error.to_string()),
+        (None, None) => Ok(Answer::default()),
+    };
+    let answer = answer.unwrap_or_else(|error| Answer { error: Some(error), ..Answer::default() });
     Answer { question_id: question.id, ..answer }
 }
 

@@ -6,11 +6,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use vltava_broker::config::{BrokerConfig, HostPort};
 use vltava_host::fs;
 use vltava_host::log::warn;
+use vltava_kraft::returning::LogRecord;
 use vltava_kraft::{Adjustment, Converted, InternalLog, KafkaMetadata, LogEnd, Options, Replay, Unsupported};
-use vltava_storage::import::{Contents, Gap, GapKind, KafkaDirectory, KafkaLock, Stage};
+use vltava_storage::import::{Contents, Gap, GapKind, KafkaDirectory, KafkaLock, KafkaLog, Stage};
 use vltava_storage::{METADATA_TOPIC_DIRECTORY, Survey};
 use vltava_types::{BrokerId, Offset, TopicPartition};
 
@@ -32,6 +34,10 @@ pub struct Examination {
     /// What this node's partitions add to the refusals and adjustments of the metadata.
     pub local: Converted,
     pub(super) replicas: BTreeMap<TopicPartition, Replica>,
+    /// The coordinators' logs, each with its records about the progress of share groups.
+    pub(super) queue_logs: BTreeMap<TopicPartition, (KafkaLog, Vec<LogRecord>)>,
+    /// Held while the converted progress is written.
+    pub(super) storing: Mutex<()>,
     pub(super) options: Options,
     pub(super) lost: BTreeSet<BrokerId>,
 }
@@ -62,31 +68,34 @@ impl Examination {
             left_behind: left_behind.context("vltava.import.leave.behind is invalid")?,
             min_insync_replicas: if config.roles.broker { config.replication.min_insync_replicas } else { 0 },
         };
-        let (mut local, mut replicas) = (Converted::default(), BTreeMap::new());
+        let (mut local, mut replicas, mut queue_logs) = (Converted::default(), BTreeMap::new(), BTreeMap::new());
         let logs = contents.iter().enumerate().flat_map(|(directory_index, contents)| {
             contents.logs.iter().enumerate().map(move |(log_index, log)| (directory_index, log_index, log))
         });
         for (directory_index, log_index, log) in logs {
             let topic = &log.partition.topic;
+            let id = TopicPartition { topic_id: log.topic_id, partition: log.partition.partition };
             if !vltava_kraft::is_left_out(topic) {
                 let (cleanup_policy, mut reported_gaps) = (cleanup_policy(&config, &metadata, topic), vec![]);
                 for gap in log.gaps(metadata.is_tiered(topic))? {
                     reported_gaps.extend(report_gap(&log.directory, gap, cleanup_policy, &options, &mut local));
                 }
-                let id = TopicPartition { topic_id: log.topic_id, partition: log.partition.partition };
                 replicas.insert(id, Replica { directory_index, log_index, cleanup_policy, reported_gaps });
             }
             let Some(mut internal) = InternalLog::of(topic) else { continue };
+            internal.skip_below(log.start_offset());
             for (path, _) in log.segments.values() {
                 internal.segment(&read(path)?);
             }
+            queue_logs.insert(id, (log.clone(), internal.queue_records()));
             internal.finish(&log.partition.to_string(), &options, &mut local);
         }
         if let Some(directory_ids) = registered {
             let expected = expected_logs(&metadata, config.node_id, !directory_ids.is_empty());
             report_missing_logs(expected, &replicas, &options, &mut local);
         }
-        Ok(Self { config, directories, contents, metadata, local, replicas, options, lost })
+        let storing = Mutex::default();
+        Ok(Self { config, directories, contents, metadata, local, replicas, queue_logs, storing, options, lost })
     }
 
     /// The image of this node's copy of the metadata. `min_insync_replicas` is the highest of the other brokers.

@@ -10,10 +10,11 @@ use tokio::time::{Instant, sleep, timeout};
 use vltava_broker::security::Security;
 use vltava_host::log::info;
 use vltava_kraft::founder::{self, Report};
+use vltava_kraft::queue_progress::Append;
 use vltava_metadata::Endpoint;
 use vltava_quorum::recovery::has_recovered_node;
 
-use super::{Examination, answers, comparison};
+use super::{Examination, answers, comparison, queues};
 use crate::exchange::{Answerer, Exchange, INTERVAL, LOG_INTERVAL, Member};
 use crate::voter_endpoint;
 
@@ -21,6 +22,13 @@ pub(super) struct Rendezvous {
     cluster_id: String,
     voters: BTreeSet<Endpoint>,
     pub exchange: Exchange,
+}
+
+/// What the voter that forms the quorum has learned from the other nodes.
+pub(super) struct Founding {
+    /// The highest of any broker.
+    pub min_insync_replicas: i32,
+    pub queue_appends: Vec<Append>,
 }
 
 impl Rendezvous {
@@ -45,26 +53,31 @@ impl Rendezvous {
         Ok(Self { cluster_id: options.cluster_id.clone(), voters, exchange })
     }
 
-    /// Returns the brokers' highest `min.insync.replicas` if this node forms the quorum, and `None` once another has.
-    pub async fn wait(&self, examination: &Examination) -> anyhow::Result<Option<i32>> {
+    /// Returns `None` once another node has formed the quorum.
+    pub async fn wait(&self, examination: &Examination) -> anyhow::Result<Option<Founding>> {
         if self.wait_for_reports(examination).await.is_none() {
             return Ok(None);
         }
         let left = AtomicUsize::default();
-        let mut comparison = pin!(comparison::check(examination, self.exchange.questions(), &left));
-        loop {
+        let mut comparison = pin!(async {
+            comparison::check(examination, self.exchange.questions(), &left).await?;
+            queues::distribute(examination, self.exchange.questions()).await
+        });
+        let queue_appends = loop {
             match timeout(LOG_INTERVAL, &mut comparison).await {
                 Ok(outcome) => break outcome?,
                 Err(_) => info!(
                     "the import from Apache Kafka has the replicas of {} partitions left to compare, and waits for \
                      brokers {}. If one has stopped, start it again",
                     left.load(Ordering::Relaxed),
-                    Vec::from_iter(self.exchange.questions().unanswered_by().iter().map(ToString::to_string)).join(", ")
+                    Vec::from_iter(self.exchange.questions().unanswered_by().iter().map(ToString::to_string))
+                        .join(", ")
                 ),
             }
-        }
+        };
         // A node may have stopped meanwhile.
-        Ok(self.wait_for_reports(examination).await)
+        let min_insync_replicas = self.wait_for_reports(examination).await;
+        Ok(min_insync_replicas.map(|min_insync_replicas| Founding { min_insync_replicas, queue_appends }))
     }
 
     async fn wait_for_reports(&self, examination: &Examination) -> Option<i32> {
@@ -84,7 +97,4 @@ impl Rendezvous {
         }
         None
     }
-
-
 }
-

@@ -128,9 +128,12 @@ impl Participant {
                 let Conversion { snapshot, snapshot_epoch, snapshot_end_offset, .. } = conversion;
                 of_directory.add_snapshot(*snapshot_end_offset, *snapshot_epoch, snapshot.clone());
             }
+            let mut restated = vec![];
             for append in appends.iter().filter(|append| append.directory_id == identity.directory_id) {
                 add_append(&mut of_directory, logs, append)?;
+                restated.extend(logs.get(&append.partition).filter(|_| append.is_log_start));
             }
+            of_directory.skip_records(directory.path(), &restated)?;
             files.push(of_directory);
         }
         let nodes = conversion.nodes.iter().map(wire::read_introduction).collect();
@@ -141,7 +144,7 @@ impl Participant {
             nodes: &nodes,
             secret: &conversion.secret,
         };
-        let properties = settings::properties(directories.config(), &cluster, &mut Findings::default());
+        let properties = introduction::properties(directories.config(), &cluster, &mut Findings::default())?;
         self.output.write(directories.config(), self.release, &properties)?;
         Ok(directories.convert(&files)?)
     }
@@ -198,15 +201,15 @@ pub(super) fn describe(
     }
     clean_epochs.dedup();
     node.clean_epoch = if let [epoch] = clean_epochs[..] { epoch } else { None };
-    node.introduction = introduction::introduce(config, security)?;
+    node.introduction = introduction::introduce(config, security, &metadata.image)?;
     let nodes = [(config.node_id, node.introduction.clone())].into();
     let cluster = settings::Cluster { image: &metadata.image, release, voters: &metadata.voters, nodes: &nodes, secret: "" };
-    settings::properties(config, &cluster, findings);
+    introduction::properties(config, &cluster, findings)?;
     Ok((node, offsets_logs))
 }
 
 fn describe_log(log: &ReturningLog, directory_id: DirectoryId) -> anyhow::Result<Log> {
-    let mut queue_records = QueueRecords::default();
+    let mut queue_records = QueueRecords::starting_at(log.start_offset);
     for path in log.segments.iter().filter(|_| log.partition.topic == CONSUMER_OFFSETS_TOPIC) {
         let segment = fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
         queue_records.segment(&Bytes::from(segment));

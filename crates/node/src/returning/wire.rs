@@ -98,6 +98,7 @@ fn append(append: &Append) -> wire::Append {
         leader_epoch: append.leader_epoch.0,
         base_offset: append.base_offset.value(),
         batches: append.batches.clone(),
+        is_log_start: append.is_log_start,
     }
 }
 
@@ -109,6 +110,7 @@ pub(super) fn read_append(append: &wire::Append) -> anyhow::Result<Append> {
         leader_epoch: LeaderEpoch(append.leader_epoch),
         base_offset: Offset(append.base_offset),
         batches: append.batches.clone(),
+        is_log_start: append.is_log_start,
     })
 }
 

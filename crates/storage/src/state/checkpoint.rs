@@ -85,6 +85,13 @@ impl OffsetCheckpoint {
         self.offsets.lock().get(partition).copied()
     }
 
+    /// What the file would contain with these changes.
+    pub(crate) fn print_with(&self, changes: impl IntoIterator<Item = (PartitionName, Offset)>) -> String {
+        let mut offsets = self.offsets.lock().clone();
+        offsets.extend(changes);
+        print(&offsets)
+    }
+
     /// The partitions that have an offset.
     #[must_use]
     pub fn partitions(&self) -> Vec<PartitionName> {

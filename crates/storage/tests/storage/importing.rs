@@ -29,10 +29,15 @@ fn write_kafka(root: &Path, segments: &[(i64, &[i64])], is_clean: bool) {
 }
 
 async fn import(root: &Path, is_clean: bool) -> LoadedLog {
+    import_and_append(root, is_clean, &[]).await
+}
+
+async fn import_and_append(root: &Path, is_clean: bool, batches: &[u8]) -> LoadedLog {
+    let appends = [("orders-0".parse().expect("a partition's name"), batches.to_vec().into())].into();
     let plan = LinkPlan { broker_epoch: BrokerEpoch(5), is_left_out: &|_| false, is_tiered: &|_| false };
     let mut directory = KafkaDirectory::new(root, true).expect("readable");
     directory.move_originals().expect("moved");
-    directory.link(&plan).expect("linked");
+    directory.link_and_append(&plan, &appends).expect("linked");
     directory.complete().expect("completed");
     let log_dir = Arc::new(LogDir::open(root).expect("opened"));
     let (mut loaded, failures) = log_dir.load(1, is_clean, |_| Arc::new(config())).await.expect("readable");
@@ -54,6 +59,38 @@ async fn gaps_and_empty_segments_of_compaction_are_no_damage() {
         let loaded = import(root.path(), is_clean).await;
         assert_eq!(show(&loaded.log), "3..=3@1 6..=7@1 9..=9@1 19..=19@1 20..=21@1 29..=29@1 30..=31@1 32..=33@1");
     }
+}
+
+#[tokio::test]
+async fn appended_batches_continue_a_log_and_leave_kafkas_files_unchanged() {
+    for (is_clean, segments) in [(true, 1), (true, 2), (false, 1), (false, 2)] {
+        let root = tempfile::tempdir().expect("a temporary directory");
+        write_kafka(root.path(), &[(0, &[0][..]), (2, &[])][..segments], is_clean);
+        let originals = files(&root.path().join("orders-0"));
+        let loaded = import_and_append(root.path(), is_clean, &batch(2, 2, 7)).await;
+        assert_eq!(show(&loaded.log), "0..=1@1 2..=3@7");
+        assert_eq!(files(&root.path().join("vltava-kafka/orders-0")), originals);
+    }
+}
+
+#[test]
+fn a_log_with_a_torn_or_lost_end_cannot_be_continued() {
+    let has_intact_end = |damage: &dyn Fn(&mut Vec<u8>), high_watermark: i64| {
+        let root = tempfile::tempdir().expect("a temporary directory");
+        write_kafka(root.path(), &[(0, &[0, 2])], false);
+        let segment = root.path().join(format!("orders-0/{:020}.log", 0));
+        let mut bytes = fs::read(&segment).expect("readable");
+        damage(&mut bytes);
+        fs::write(&segment, bytes).expect("written");
+        let checkpoint = format!("0\n1\norders 0 {high_watermark}\n");
+        fs::write(root.path().join("replication-offset-checkpoint"), checkpoint).expect("written");
+        let contents = KafkaDirectory::new(root.path(), true).expect("readable").examine().expect("valid");
+        contents.logs[0].has_intact_end().expect("readable")
+    };
+    assert!(has_intact_end(&|_| {}, 4));
+    assert!(!has_intact_end(&|_| {}, 5));
+    assert!(!has_intact_end(&|bytes| _ = bytes.pop(), 0));
+    assert!(!has_intact_end(&|bytes| *bytes.last_mut().expect("not empty") ^= 1, 0));
 }
 
 /// The operator has replaced the log with a longer copy, which has no snapshot at its end.

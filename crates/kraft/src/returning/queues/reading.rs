@@ -70,7 +70,8 @@ impl QueueRecords {
         let revives_group = self.loader.groups().any(|(group_id, group_type)| {
             group_type != GroupType::Simple && !known.contains(&(group_id.to_owned(), group_type as u8))
         });
-        let Some(release) = revives_group.then_some(Release::V4_4).or(self.loader.fails_up_to) else {
+        let fails_up_to = if revives_group { Some(Release::V4_4) } else { self.loader.fails_up_to };
+        let Some(release) = fails_up_to else {
             live.retain(is_of_share_group);
             return live;
         };

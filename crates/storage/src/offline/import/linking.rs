@@ -6,11 +6,13 @@
 //!
 //! The cleaner's checkpoint is left out. It is too high for a log that the operator has replaced with a less compacted copy.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
 
+use bytes::Bytes;
 use vltava_host::{fs, random};
+use vltava_protocol::batch;
 use vltava_replication::EpochCache;
 use vltava_types::{BrokerEpoch, DirectoryId, LeaderEpoch, Offset};
 
@@ -27,7 +29,7 @@ use crate::log_dir::{
 };
 use crate::segment::transaction_index::{TRANSACTION_INDEX_SUFFIX, TransactionIndexFiles};
 use crate::state::{epoch_checkpoint, partition_metadata};
-use crate::{MetaProperties, OffsetCheckpoint, StorageError};
+use crate::{MetaProperties, OffsetCheckpoint, PartitionName, StorageError};
 
 /// What Kafka's metadata says about a node's logs.
 pub struct LinkPlan<'a> {
@@ -40,6 +42,16 @@ pub struct LinkPlan<'a> {
 impl KafkaDirectory {
     /// Follows [`KafkaDirectory::move_originals`]. It starts over after an interruption.
     pub fn link(&self, plan: &LinkPlan<'_>) -> Result<(), ImportError> {
+        self.link_and_append(plan, &BTreeMap::new())
+    }
+
+    /// Like [`KafkaDirectory::link`], and continues some logs with batches of a new leader epoch. The batches must begin at
+    /// the end offset of a log that [has an intact end](KafkaLog::has_intact_end).
+    pub fn link_and_append(
+        &self,
+        plan: &LinkPlan<'_>,
+        appends: &BTreeMap<PartitionName, Bytes>,
+    ) -> Result<(), ImportError> {
         if self.stage != Some(Stage::Linking) {
             return Ok(());
         }
@@ -48,8 +60,12 @@ impl KafkaDirectory {
         }
         let mut contents = self.examine()?;
         contents.logs.retain(|log| !(plan.is_left_out)(&log.partition.topic));
-        for log in &contents.logs {
-            link_log(log, &self.path.join(name_of(&log.directory)), contents.is_clean)?;
+        for log in &mut contents.logs {
+            let target = self.path.join(name_of(&log.directory));
+            link_log(log, &target, contents.is_clean)?;
+            if let Some(batches) = appends.get(&log.partition) {
+                append(log, &target, batches)?;
+            }
         }
         if self.is_log_dir {
             let write = |name: &str, offset: &dyn Fn(&KafkaLog) -> Offset| {
@@ -120,6 +136,26 @@ fn link_log(log: &KafkaLog, target: &Path, is_clean: bool) -> Result<(), Storage
         }
     }
     log.gaps_between_segments()?.into_iter().try_for_each(|gap| fill_gap(target, &log.epochs, gap))
+}
+
+/// Writes a segment of its own, so that Kafka's files stay unchanged.
+fn append(log: &mut KafkaLog, target: &Path, batches: &Bytes) -> Result<(), StorageError> {
+    let headers = Vec::from_iter(batch::batches(batches).map_while(Result::ok).map(|view| view.header));
+    let Some((first, last)) = headers.first().zip(headers.last()) else { return Ok(()) };
+    if first.base_offset != log.end_offset()? || !log.has_intact_end()? {
+        return Err(StorageError::corrupt(&log.directory, 0, "the log has changed since the import began".to_owned()));
+    }
+    // A segment with this name is an empty copy, and not a link.
+    let path = file_path(target, first.base_offset, LOG_SUFFIX);
+    fs::write(&path, batches).at_or_full(&path)?;
+    log.epochs.assign(first.partition_leader_epoch, first.base_offset);
+    let path = target.join(epoch_checkpoint::FILE_NAME);
+    fs::write(&path, epoch_checkpoint::print(log.epochs.entries())).at_or_full(&path)?;
+    // After a clean shutdown, the recovery point is the log's end.
+    if log.is_clean {
+        log.recovery_point = last.next_offset();
+    }
+    Ok(())
 }
 
 /// Writes segments without records that cover these offsets. One covers as many as its indexes can count.

@@ -43,6 +43,17 @@ impl KafkaLog {
         Ok(end_offset)
     }
 
+    /// Whether recovery will keep every byte, and find no sign of lost records at the end. Only such a log can be continued.
+    pub fn has_intact_end(&self) -> Result<bool, StorageError> {
+        let end_offset = self.end_offset()?;
+        let bytes: u64 = self.segments.values().map(|(_, bytes)| bytes).sum();
+        if end_offset < self.recovery_point.max(self.high_watermark) || self.position_of(end_offset)? < bytes {
+            return Ok(false);
+        }
+        let unflushed = self.flushed_below().max(self.log_start_offset);
+        Ok(end_offset <= unflushed || self.read(unflushed, |_, _| ControlFlow::Continue(()))? == end_offset)
+    }
+
     /// The end of the segments that Kafka's cleaner has rewritten, by its checkpoint.
     #[must_use]
     pub fn cleaned_end(&self) -> Offset {

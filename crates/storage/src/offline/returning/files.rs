@@ -10,8 +10,9 @@ use vltava_types::{LeaderEpoch, Offset, TopicId};
 
 use crate::error::AtPath;
 use crate::file::names::{LOG_SUFFIX, OFFSET_INDEX_SUFFIX, TIME_INDEX_SUFFIX};
+use crate::log_dir::LOG_START_CHECKPOINT;
 use crate::state::{epoch_checkpoint, partition_metadata};
-use crate::{METADATA_TOPIC_DIRECTORY, MetaProperties, PartitionName, StorageError};
+use crate::{METADATA_TOPIC_DIRECTORY, MetaProperties, OffsetCheckpoint, PartitionName, StorageError};
 
 use super::ReturningLog;
 
@@ -48,6 +49,16 @@ impl KafkaFiles {
     /// A segment whose batches begin at the log's end.
     pub fn append(&mut self, log: &ReturningLog, epoch: LeaderEpoch, batches: Bytes) {
         self.add_segment(&log.partition, log.epochs.clone(), epoch, log.end_offset, batches);
+    }
+
+    /// Makes these logs of the directory start at their ends, and so with their appended batches.
+    pub fn skip_records(&mut self, directory: &Path, logs: &[&ReturningLog]) -> Result<(), StorageError> {
+        if !logs.is_empty() {
+            let starts = logs.iter().map(|log| (log.partition.clone(), log.end_offset));
+            let text = OffsetCheckpoint::open(directory.join(LOG_START_CHECKPOINT))?.print_with(starts);
+            self.contents.insert(LOG_START_CHECKPOINT.to_owned(), text.into());
+        }
+        Ok(())
     }
 
     fn add_segment(
