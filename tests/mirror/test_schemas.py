@@ -128,8 +128,7 @@ def test_a_registry_that_the_mirror_may_not_see_needs_the_flag(start, tmp_path):
     assert len(read(target, "plain")) == 23
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("may_describe_cluster", [False, True])
+@pytest.mark.parametrize("may_describe_cluster", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_a_key_for_some_topics_needs_no_right_on_a_registry_that_does_not_exist(start, tmp_path, may_describe_cluster):
     source = start(sasl_enabled_mechanisms="PLAIN", super_users="User:ANONYMOUS",
                    authorizer_class_name="org.apache.kafka.metadata.authorizer.StandardAuthorizer")

@@ -156,13 +156,15 @@ fn modules(properties: &Properties, listener: &str, mechanism: &str, file: &Jaas
 
 /// The names of those that the node binds.
 fn sasl_listeners(properties: &Properties) -> Vec<String> {
-    let list = |name| Values::new(properties).list(name).into_iter().map(|entry| entry.to_ascii_uppercase());
+    let values = Values::new(properties);
+    let protocols = values.text("listener.security.protocol.map").unwrap_or_default().to_ascii_uppercase();
     let is_sasl = |listener: &String| {
-        list("listener.security.protocol.map").any(|pair| {
-            pair.split_once(':').is_some_and(|(name, protocol)| name.trim() == listener && protocol.contains("SASL_"))
-        })
+        let mut pairs = protocols.split(',').filter_map(|pair| pair.split_once(':'));
+        pairs.any(|(name, protocol)| name.trim() == listener && protocol.contains("SASL_"))
     };
-    list("listeners").filter_map(|entry| Some(entry.split_once("://")?.0.to_owned())).filter(is_sasl).collect()
+    let listeners = values.list("listeners");
+    let names = listeners.iter().filter_map(|entry| Some(entry.split_once("://")?.0.to_ascii_uppercase()));
+    names.filter(is_sasl).collect()
 }
 
 /// The setting that lists a listener's mechanisms, and its entries in upper case.
