@@ -10,7 +10,8 @@ import pytest
 from confluent_kafka import Producer
 from mirroring import PROMOTE, follow, read, run, wait_message, wait_status
 
-from harness.processes import wait_for
+from harness.kafka import KafkaCluster
+from harness.processes import Cluster, wait_for
 from harness.sasl import MODULES, add_listener
 
 PAYMENT = {"account": 7, "cents": 125000}
@@ -128,9 +129,14 @@ def test_a_registry_that_the_mirror_may_not_see_needs_the_flag(start, tmp_path):
     assert len(read(target, "plain")) == 23
 
 
-@pytest.mark.parametrize("may_describe_cluster", [False, pytest.param(True, marks=pytest.mark.long)])
-def test_a_key_for_some_topics_needs_no_right_on_a_registry_that_does_not_exist(start, tmp_path, may_describe_cluster):
-    source = start(sasl_enabled_mechanisms="PLAIN", super_users="User:ANONYMOUS",
+@pytest.mark.parametrize(("kind", "may_describe_cluster"), [
+    (Cluster, False),
+    pytest.param(Cluster, True, marks=pytest.mark.long),
+    pytest.param(KafkaCluster, False, marks=pytest.mark.long),
+    pytest.param(KafkaCluster, True, marks=pytest.mark.long),
+])  # fmt: skip
+def test_a_key_for_some_topics_needs_no_right_on_a_missing_registry(start, tmp_path, kind, may_describe_cluster):
+    source = start(kind, sasl_enabled_mechanisms="PLAIN", super_users="User:ANONYMOUS",
                    authorizer_class_name="org.apache.kafka.metadata.authorizer.StandardAuthorizer")
     target = start(vltava_schema_registry_listener="127.0.0.1:0")
     (broker,) = source.brokers
@@ -138,7 +144,7 @@ def test_a_key_for_some_topics_needs_no_right_on_a_registry_that_does_not_exist(
     port = add_listener(broker, "KEYS")
     login = f'{MODULES}.plain.PlainLoginModule required username="key" password="secret" user_key="secret";'
     broker.settings["listener.name.keys.plain.sasl.jaas.config"] = login
-    source.start()
+    source.start(240)
     key = tmp_path / "key.properties"
     key.write_text(f"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config={login}\n")
     records = {"times": (1_790_000_000_000).to_bytes(8), "payments": b"\0\0\1\x86\xa1of another registry"}
@@ -150,7 +156,8 @@ def test_a_key_for_some_topics_needs_no_right_on_a_registry_that_does_not_exist(
     if may_describe_cluster:
         run(source, "acls allow key describe --cluster")
 
-    created = run(target, f"mirror create m --source 127.0.0.1:{port} --source-config {key}")
+    options = f"--source 127.0.0.1:{port} --source-config {key}"
+    created = run(target, f"mirror create m {options}")
     for topic in records:
         wait_status(target, topic, end_offset=1)
     said = created.stdout + created.stderr
@@ -158,6 +165,12 @@ def test_a_key_for_some_topics_needs_no_right_on_a_registry_that_does_not_exist(
     assert ("payments: its records seem to have schema ids" in said) != may_describe_cluster
     if may_describe_cluster:
         run(target, PROMOTE)
+        run(source, "acls allow key all --topic later")
+        for topic in ["_schemas", "later"]:
+            producer.produce(topic, records["payments"], partition=0)
+        assert producer.flush(30) == 0
+        refused = run(target, f"mirror create n {options} --topics later", 1)
+        assert "needs Read on the source's _schemas" in refused.stdout + refused.stderr
     else:
         assert "--leave-behind schemas" in run(target, PROMOTE, 1).stderr
         run(target, f"{PROMOTE} --leave-behind schemas")
