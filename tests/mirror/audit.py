@@ -45,10 +45,10 @@ class Client:
     def supports(self, api: str) -> bool:
         return schema(api + "Request", 0).key in self.cluster.ask(wire.api_versions)
 
-    def ask(self, broker: Broker, api: str, **request: Any) -> Message:
+    def ask(self, broker: Broker, api: str, version: int | None = None, **request: Any) -> Message:
         """The response of one broker, with any errors."""
         endpoint = connect(self.cluster, broker)
-        response = endpoint.call(api, self.newest(api), **request)
+        response = endpoint.call(api, version or self.newest(api), **request)
         endpoint.disconnect()
         return response
 
@@ -107,6 +107,9 @@ def differences(before: State, after: State, notes: str = "") -> list[str]:
         # Each product has settings that the other lacks, and a stopped broker has not been asked.
         if key[0] == "effective" and not (key in before and key in after) or key[0] == "broker" and key not in before:
             continue
+        # An import sets this config.
+        if key[-1] == "group.vltava.redrive.trust.offsets" and key not in before:
+            continue
         # Kafka 4.1 keeps a streams group, but does not describe it.
         if key[0] in ("topology", "member") and UNSUPPORTED in [it.get(("topology", key[1])) for it in (before, after)]:
             continue
@@ -153,7 +156,8 @@ def _configs(client: Client, broker: Broker, resources: list[tuple[int, str]]) -
 def _broker(client: Client, broker: Broker) -> Entries:
     for key, value in _configs(client, broker, [(BROKER, str(broker.node_id))]):
         yield ("broker", *key), value
-    for directory in client.ask(broker, "DescribeLogDirs", Topics=None)["Results"]:
+    # In later versions, Vltava may add a tagged field that the codec does not know.
+    for directory in client.ask(broker, "DescribeLogDirs", 1, Topics=None)["Results"]:
         for topic in (it for it in directory["Topics"] if it["Name"] != "__share_group_state"):
             for partition in topic["Partitions"]:
                 yield ("broker", broker.node_id, topic["Name"], partition["PartitionIndex"]), directory["LogDir"]
@@ -185,6 +189,10 @@ def _members(client: Client, group: str, kind: str) -> Entries:
         yield ("topology", group), UNSUPPORTED
         return
     (found,) = client.require(api, Groups=[group], GroupIds=[group])["Groups"]
+    # Kafka derives a changelog's number of partitions only at the next heartbeat.
+    for subtopology in (found.get("Topology") or {}).get("Subtopologies", []):
+        for changelog in subtopology["StateChangelogTopics"]:
+            del changelog["Partitions"]
     yield ("topology", group), found.get("Topology")
     for member in found["Members"]:
         fields = ["ClientId", "InstanceId", "MemberAssignment", "Assignment", "SubscribedTopicNames", "ProcessId"]

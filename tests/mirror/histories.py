@@ -238,8 +238,8 @@ class History:
     def change_leaders(self) -> None:
         internal_topics = ["__consumer_offsets", "__transaction_state"]
         for name in ["orders", "table", "ledger", "payments", "jobs", LIVE, *internal_topics]:
-            partition = self.cluster.topic(name)[0]
-            if len(partition["isr"]) < max(2, len(partition["replicas"])):
+            partition = self.cluster.topic(name).get(0)
+            if not partition or len(partition["isr"]) < max(2, len(partition["replicas"])):
                 continue
             replicas = self.random.sample(partition["replicas"], len(partition["replicas"]))
             topic = Topic(self.client, name)

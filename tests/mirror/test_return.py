@@ -48,7 +48,7 @@ def start_in_sync(cluster):
 
 def check_features(kafka):
     """Kafka has the newest `metadata.version` of its release, and only features that it knows."""
-    response = Client(kafka).require("ApiVersions", 3, ClientSoftwareName="test", ClientSoftwareVersion="1")
+    response = Client(kafka).require("ApiVersions", 4, ClientSoftwareName="test", ClientSoftwareVersion="1")
     supported = {it["Name"]: it["MaxVersion"] for it in response["SupportedFeatures"]}
     finalized = {it["Name"]: it["MaxVersionLevel"] for it in response["FinalizedFeatures"]}
     assert finalized["metadata.version"] == supported["metadata.version"]

@@ -66,7 +66,8 @@ def test_a_dry_run_changes_nothing_and_an_undo_restores_everything(new_cluster, 
     history = History(vltava.start(), 0, ports)
     history.go_on(vltava)
     (node,) = vltava.brokers
-    assert re.search("Refused: .*running", return_to_kafka(node, *TO, "--dry-run", code=1))
+    assert "Note: this node is running" in return_to_kafka(node, *TO, "--dry-run")
+    assert "is running on" in return_to_kafka(node, *TO, code=1)
     before = read_state(vltava)
     vltava.stop()
     originals = checksums(vltava)
@@ -75,7 +76,7 @@ def test_a_dry_run_changes_nothing_and_an_undo_restores_everything(new_cluster, 
 
     convert(vltava, "4.4", "--output", str(tmp_path / "server.properties"))
     assert "node.id=1\n" in (tmp_path / "server.properties").read_text() and not properties_file(node).exists()
-    assert "return-to-kafka --undo" in refusal(node)
+    assert "with --undo on all nodes" in refusal(node)
     return_to_kafka(node, "--undo")
     assert checksums(vltava) == originals
     assert_carried_over(before, vltava.start())
@@ -88,8 +89,8 @@ def test_the_nodes_name_whom_they_wait_for_and_must_agree_on_the_release(start):
     originals = checksums(vltava)
     *early, late = vltava.nodes
     commands = [Command(node, *TO) for node in early]
-    for command in commands:
-        wait_for("the wait", lambda log=command.log_file: "node 2" in log.read_text())
+    for command, text in zip(commands, ["nodes 2 have not reported", "the voters' output names"], strict=True):
+        wait_for(text, lambda log=command.log_file, text=text: text in log.read_text())
     assert checksums(vltava) == originals
     for command in [*commands, Command(late, "--to", "4.2")]:
         assert re.search("Refused: .*the same --to", command.finish(1))
