@@ -1,13 +1,14 @@
-"""Apache Kafka starts from the properties files of `vltava return-to-kafka`, unedited. Each test uses another release."""
+"""Apache Kafka starts from the unedited files of `vltava return-to-kafka`. Each test uses another release."""
 
 import re
 import shlex
 import stat
 import subprocess
+from contextlib import closing
 from pathlib import Path
 
 import pytest
-from confluent_kafka import KafkaError, KafkaException, Producer
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 from mirroring import TIMEOUT, run
 from sources import jars
@@ -114,9 +115,12 @@ def test_a_lone_node_with_defaults(new_cluster, leave, tmp_path):
     producer.init_transactions(TIMEOUT)
     producer.begin_transaction()
     deliver(producer, "orders", [{"value": b"after"}])
+    with closing(Consumer({"bootstrap.servers": kafka.bootstrap, "group.id": "reader"})) as consumer:
+        position = [TopicPartition("orders", 0, 1)]
+        producer.send_offsets_to_transaction(position, consumer.consumer_group_metadata(), TIMEOUT)
     producer.commit_transaction(TIMEOUT)
     assert values(kafka, 2) == [b"before", b"after"]
-    assert client.describe_consumer_groups(["new"])["new"].result(TIMEOUT).members == []
+    wait_for("the group's offset", lambda: kafka.committed("reader") == {("orders", 0): (1, "")})
 
     assert config(client, "orders", UNCLEAN) == "false"
     (command,) = set(re.findall("`(kafka-configs.sh .*)`", said))
@@ -156,7 +160,8 @@ def test_brokers_with_the_settings_of_zookeeper_and_a_jaas_file(new_cluster, lea
     (tmp_path / "jaas.conf").unlink()
     connect_as(kafka, root).start().wait_in_sync("orders", timeout=TIMEOUT)
     noted = {int(port) for port in re.findall(r"listener CONTROLLER on port (\d+)", said)}
-    assert noted == {listener_port(it, "CONTROLLER") for it in kafka.nodes if "controller" in it.settings["process.roles"]}
+    voters = [node for node in kafka.nodes if "controller" in node.settings["process.roles"]]
+    assert noted == {listener_port(node, "CONTROLLER") for node in voters}
     produce(kafka, "orders", [{"value": b"after"}], **alice.librdkafka())
     assert values(kafka, 2, alice.librdkafka()) == [b"before", b"after"]
     assert_has_no_rights(kafka, bob.librdkafka())

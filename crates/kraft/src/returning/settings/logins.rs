@@ -175,16 +175,14 @@ fn write_super_users(
     file: &mut File,
     findings: &mut Findings,
 ) {
-    let authorizer = nodes::authorizer(&file.0);
     // A controller's dry run does not know the brokers' plan.
     if plan.controller_protocol.uses_sasl() || (plan.needs_login() && config.roles.broker) {
-        let role = if authorizer.is_some() { "super user" } else { "user" };
         findings.note(format_args!(
-            "Kafka's nodes log in to each other as a new {role}, {USER_PREFIX}*. Keep it, and keep its passwords in \
-             the properties files secret"
+            "Kafka's nodes log in to each other as the new user {USER_PREFIX}*, which has all rights. Keep it, and \
+             keep its passwords in the properties files secret"
         ));
     }
-    let Some(authorizer) = authorizer else { return };
+    let Some(authorizer) = nodes::authorizer(&file.0) else { return };
     file.set("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
     let mut users = authorizer.super_users.clone();
     users.retain(|principal| !principal.strip_prefix("User:").is_some_and(is_generated));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_config::BrokerConfig;
 use vltava_metadata::{BrokerRegistration, ClusterImage, ConfigResource, Endpoint, MetadataRecord};
-use vltava_types::{BrokerEpoch, BrokerId, IncarnationId, Uuid};
+use vltava_types::{BrokerEpoch, IncarnationId, Uuid};
 
 use super::{Certificate, Cluster, Referenced, introduction, properties, spare_ports};
 use crate::returning::{Findings, Release, configs};
