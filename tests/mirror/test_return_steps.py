@@ -111,7 +111,9 @@ def test_an_unclean_stop_is_refused(start):
 def test_a_replica_that_has_lost_records_is_refused(start, lost):
     vltava = filled(start(brokers=2, separate_controller=True))
     produce(vltava, "orders", RECORDS)
-    vltava.stop()
+    # Broker 1 stays the only replica that is known to be complete.
+    for node in reversed(vltava.nodes):
+        node.stop()
     (segment,) = vltava.brokers[0].data.glob("orders-0/*.log")
     if lost == "tail":
         os.truncate(segment, segment.stat().st_size - 10)
@@ -169,7 +171,6 @@ def tiered(start, store):
     return cluster
 
 
-@pytest.mark.long
 def test_records_that_are_only_in_tiered_storage_are_refused(start, store):
     vltava = tiered(start, store)
     said = refused(vltava, "only in tiered storage: orders")
@@ -241,6 +242,7 @@ def test_kafka_ends_the_undo_and_the_next_return_needs_a_finalized_import(start,
     convert(vltava)
     kafka = adopt(returned(vltava, jars("4.4"))).start()
     produce(kafka, "orders", RECORDS)
+    Client(kafka).require("FindCoordinator", 1, Key="any")
     before = read_state(kafka)
     for node in vltava.nodes:
         return_to_kafka(node, "--undo", code=1)

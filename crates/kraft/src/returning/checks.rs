@@ -56,6 +56,12 @@ pub fn check_stop(image: &ClusterImage, node_id: BrokerId, node: &Node, findings
     } else if node.clean_epoch != Some(registration.broker_epoch) {
         // The marker of an earlier run would belong to a restored disk.
         findings.refuse(Refusal::UncleanStop(node_id));
+    } else {
+        let missing = image.partitions_hosted_by(node_id).filter(|(id, _)| !node.logs.contains_key(id));
+        let lost = missing.filter(|(_, partition)| complete_replicas(partition).eq([node_id]));
+        if let Some(partitions) = names(lost.map(|(id, _)| partition_name(image, id))) {
+            findings.refuse(Refusal::NoCompleteLog(partitions));
+        }
     }
 }
 
@@ -74,9 +80,7 @@ pub fn check_logs(image: &ClusterImage, node_id: BrokerId, node: &Node, findings
 
 fn has_records_only_in_store(image: &ClusterImage, id: TopicPartition, log: &Log) -> bool {
     let Some(remote) = image.remote.logs.get(&id) else { return false };
-    let start_offset = remote.start_offset().max(log.start_offset);
-    let is_missing = |base_offset, end_offset| start_offset < end_offset && base_offset < log.first_segment;
-    start_offset < log.first_segment && remote.segments().any(|it| is_missing(it.id.base_offset, it.id.end_offset))
+    remote.segments().next().is_some_and(|first| first.id.base_offset.max(remote.start_offset()) < log.first_offset())
 }
 
 /// The replicas that had every committed record when they stopped.

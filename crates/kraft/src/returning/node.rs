@@ -23,7 +23,7 @@ pub struct Node {
 #[derive(Clone, Debug, Default)]
 pub struct Log {
     pub directory_id: DirectoryId,
-    /// By the checkpoint. It is below `first_segment` in a tiered log.
+    /// By the checkpoint. It ignores tiered storage, and may lag behind `first_segment`.
     pub start_offset: Offset,
     pub first_segment: Offset,
     pub end_offset: Offset,
@@ -36,6 +36,11 @@ pub struct Log {
 }
 
 impl Log {
+    /// The log start offset that Kafka would have.
+    pub(super) fn first_offset(&self) -> Offset {
+        self.start_offset.max(self.first_segment)
+    }
+
     /// Of the last record. A leader begins its epoch before it has one.
     pub(super) fn last_epoch(&self) -> LeaderEpoch {
         self.epochs.epoch_of(self.end_offset.plus(-1)).unwrap_or_else(|| self.latest_epoch())

@@ -8,7 +8,8 @@ use vltava_metadata::controller::CONSUMER_OFFSETS_TOPIC;
 use vltava_metadata::{ClusterImage, ConfigResource, MetadataRecord, PartitionImage, PartitionRecord};
 use vltava_protocol::batch::BatchBuilder;
 use vltava_types::{
-    BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionEpoch, PartitionIndex, TimestampMs, TopicId, TopicPartition,
+    BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionEpoch, PartitionIndex, ProducerEpoch, ProducerId, Sequence,
+    TimestampMs, TopicId, TopicPartition,
 };
 
 use super::checks::{check_cluster, check_logs, check_stop, complete_replicas, names, partition_name};
@@ -120,11 +121,12 @@ impl Stopped<'_> {
         // Vltava's next leader would repeat a DeleteRecords that it has missed. Kafka's would serve the records again.
         let deleted = self.image.elections.get(&id).and_then(|state| state.deleted);
         let has_missed_deletion = deleted.is_some_and(|(_, (epoch, end_offset))| {
-            log.start_offset.max(log.first_segment) < end_offset
+            log.first_offset() < end_offset
                 && end_offset <= log.end_offset
                 && log.epochs.epoch_of(end_offset.plus(-1)) == Some(epoch)
         });
-        (!has_missed_deletion).then_some(leader)
+        let has_missed_trim = self.image.remote.logs.get(&id).is_some_and(|it| log.first_offset() < it.start_offset());
+        (!has_missed_deletion && !has_missed_trim).then_some(leader)
     }
 
     /// The leader is the only member of the ISR, so Kafka waits for it instead of electing a shorter log.
@@ -182,14 +184,21 @@ impl Stopped<'_> {
                 let id = TopicPartition { topic_id, partition };
                 let Partition { leader, leader_epoch, .. } = partitions[&id];
                 let base_offset = self.log(leader, id).map_or(Offset(0), |log| log.end_offset);
+                let pending = converted.restated.get(&partition).filter(|_| topic == CONSUMER_OFFSETS_TOPIC);
+                let mut bytes = Vec::from(batches(&records, base_offset, leader_epoch, self.now));
+                let mut next_offset = base_offset.plus(records.len() as i64);
+                for (producer, records) in pending.into_iter().flatten() {
+                    bytes.extend(batches_of(Some(*producer), records, next_offset, leader_epoch, self.now));
+                    next_offset = next_offset.plus(records.len() as i64);
+                }
                 appends.entry(leader).or_default().push(Append {
                     topic: topic.to_owned(),
                     partition: id,
                     directory_id: partitions[&id].leader_directory(),
                     leader_epoch,
                     base_offset,
-                    batches: batches(&records, base_offset, leader_epoch, self.now),
-                    is_log_start: topic == CONSUMER_OFFSETS_TOPIC && converted.restated.contains(&partition),
+                    batches: bytes.into(),
+                    is_log_start: pending.is_some(),
                 });
             }
         }
@@ -206,7 +215,8 @@ impl Stopped<'_> {
         let topic_id = self.new_topic_id;
         let models = Vec::from_iter(self.image.topics[&offsets_topic_id].indexed_partitions());
         image.replay(&MetadataRecord::Topic { topic_id, name: SHARE_STATE_TOPIC.to_owned() });
-        for (index, (model_index, model)) in (0..SHARE_STATE_PARTITIONS).map(PartitionIndex).zip(models.iter().cycle()) {
+        for (index, (model_index, model)) in (0..SHARE_STATE_PARTITIONS).map(PartitionIndex).zip(models.iter().cycle())
+        {
             let record: PartitionRecord = model.to_record(topic_id, index);
             image.replay(&MetadataRecord::Partition(record));
             let model = partitions[&TopicPartition { topic_id: offsets_topic_id, partition: *model_index }].clone();
@@ -229,10 +239,25 @@ impl Stopped<'_> {
 }
 
 pub(crate) fn batches(records: &[LogRecord], base_offset: Offset, epoch: LeaderEpoch, now: TimestampMs) -> Bytes {
+    batches_of(None, records, base_offset, epoch, now).into()
+}
+
+/// `transaction` names the producer of transactional batches.
+fn batches_of(
+    transaction: Option<(ProducerId, ProducerEpoch)>,
+    records: &[LogRecord],
+    base_offset: Offset,
+    epoch: LeaderEpoch,
+    now: TimestampMs,
+) -> Vec<u8> {
     let (mut bytes, mut next_offset) = (vec![], base_offset);
     let mut records = records.iter().peekable();
     while records.peek().is_some() {
         let mut batch = BatchBuilder::new().base_offset(next_offset).leader_epoch(epoch);
+        if let Some((producer_id, producer_epoch)) = transaction {
+            // A coordinator's batches all have this sequence.
+            batch = batch.producer(producer_id, producer_epoch, Sequence(0)).transactional();
+        }
         while let Some(record) = records.next_if(|_| batch.uncompressed_size() < BATCH_BYTES) {
             // A metadata record has no key.
             let key = Some(&record.key[..]).filter(|key| !key.is_empty());
@@ -241,5 +266,5 @@ pub(crate) fn batches(records: &[LogRecord], base_offset: Offset, epoch: LeaderE
         }
         bytes.extend_from_slice(&batch.build());
     }
-    bytes.into()
+    bytes
 }

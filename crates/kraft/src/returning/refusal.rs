@@ -34,7 +34,7 @@ pub enum Refusal {
     Mirror { mirror: String, topics: String },
     #[error(
         "the reassignment of {0} is unfinished. Start the cluster, run `vltava balancer pause`, and wait until \
-         `vltava kafka-reassign-partitions --list` shows none"
+         `vltava reassign list` shows none"
     )]
     Reassignment(String),
     #[error("the restore of {0} is unfinished. Start the cluster, and let it finish or delete the topics")]

@@ -51,7 +51,7 @@ pub struct Contents {
 pub struct ReturningLog {
     pub partition: PartitionName,
     pub topic_id: TopicId,
-    /// By the checkpoint. It is below `first_segment` in a tiered log.
+    /// By the checkpoint. It ignores tiered storage, and may lag behind `first_segment`.
     pub start_offset: Offset,
     pub first_segment: Offset,
     pub end_offset: Offset,
