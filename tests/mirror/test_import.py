@@ -516,9 +516,10 @@ def test_share_groups_go_on_although_a_replica_is_stale_and_a_broker_restarts(ne
         killed = []
         for node in vltava.brokers:
             overrides = [f"--override={name}={value}" for name, value in node.settings.items()]
-            command = [*trace, "-P", node.data / f"{ORIGINALS}-moving", binary(), "serve", *overrides]
-            killed.append(stack.enter_context(subprocess.Popen(command, stderr=subprocess.DEVNULL)))
-            stack.callback(killed[-1].terminate)
+            command = [*trace, "-P", directories(node)[0] / f"{ORIGINALS}-moving", binary(), "serve", *overrides]
+            process = stack.enter_context(subprocess.Popen(command, stderr=subprocess.DEVNULL, start_new_session=True))
+            stack.callback(lambda it=process: it.poll() is None and os.killpg(it.pid, signal.SIGKILL))
+            killed.append(process)
         assert [process.wait(TIMEOUT) for process in killed] == [-signal.SIGKILL] * 3
 
     vltava.start().wait_in_sync("jobs", "__consumer_offsets")

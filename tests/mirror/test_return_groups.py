@@ -4,7 +4,7 @@ import pytest
 from audit import Client
 from endpoint import GROUP
 from mirroring import TIMEOUT
-from resources import Member, Topic
+from resources import Member, Producer, Topic
 from share_group import ShareGroup, configure
 from shares import ACCEPT, REJECT, RELEASE
 from sources import jars
@@ -47,8 +47,8 @@ def test_a_queue_goes_on_after_each_switch(new_cluster, adopt, release):
     idle.reset(1)
     deleted.produce(b"job")
     # So many scattered records are stored in pages.
-    jobs.member().process(*[ACCEPT, RELEASE, REJECT, ACCEPT] * 70).process(RELEASE, ACCEPT).close()
-    unfinished = {1: 3} | dict.fromkeys(range(9, 280, 4), 2) | dict.fromkeys(range(280, 300), 1)
+    jobs.member().process(*[ACCEPT, RELEASE, REJECT, ACCEPT] * 70).process(RELEASE).close()
+    unfinished = {1: 3} | dict.fromkeys(range(5, 280, 4), 2) | dict.fromkeys(range(280, 300), 1)
 
     kafka, _ = go_to_kafka(vltava, release, adopt)
     jobs.drain(kafka, unfinished, released=[1, 9, 280])
@@ -145,6 +145,21 @@ def test_kafka_loads_groups_that_have_changed_their_type(new_cluster, adopt, rel
     expected = {name: kind for name, (kind, _) in histories.items()}
     offsets = {name: vltava.committed(name) for name in histories}
     assert groups(client) == expected
+    # These partitions must start again with their live records, which include the offsets of open transactions.
+    client.require("FindCoordinator", 1, Key="any", KeyType=1)
+    pipelines = {name: Producer(client, name, topic).initialized() for name in "cek"}
+    for name, pipeline in pipelines.items():
+        client.require("AddOffsetsToTxn", 3, GroupId=name, **pipeline.identity())
+        client.require("TxnOffsetCommit", 2, GroupId=name, Topics=topic.partition(CommittedOffset=7),
+                       **pipeline.identity())
+
+    def end_transaction(cluster, name, is_committed):
+        client.cluster = cluster
+        pipelines[name].ended(is_committed)
+        stable = Member(client, name, topic).fetch_offsets() | {"RequireStable": True}
+        (group,) = client.require("OffsetFetch", 9, **stable)["Groups"]
+        assert group["Topics"][0]["Partitions"][0]["CommittedOffset"] == (7 if is_committed else 2)
+        offsets[name] = cluster.committed(name)
 
     def check(cluster):
         try:
@@ -155,9 +170,13 @@ def test_kafka_loads_groups_that_have_changed_their_type(new_cluster, adopt, rel
 
     kafka, _ = go_to_kafka(vltava, release, adopt)
     check(kafka)
+    end_transaction(kafka, "c", True)
+    end_transaction(kafka, "e", False)
     if brokers > 1:
         # The followers must have skipped the same records.
         kafka.wait_in_sync("__consumer_offsets")
         kafka.brokers[0].stop()
         check(kafka)
-    check(go_to_vltava(kafka, adopt))
+    vltava = go_to_vltava(kafka, adopt)
+    check(vltava)
+    end_transaction(vltava, "k", True)

@@ -1,5 +1,6 @@
 """A share group and its members, driven one request at a time with the differential test's codec."""
 
+import base64
 import re
 import uuid
 from collections.abc import Callable, Sequence
@@ -124,8 +125,10 @@ class ShareGroup:
         member = self.member()
         _, member.version = cluster.ask(wire.api_versions)[schema("ShareFetchRequest", 1).key]
         taken: dict[int, int] = {}
+        response: Message = {}
 
         def has_all() -> bool:
+            nonlocal response
             response = member.fetch(BatchSize=500, MaxBytes=1 << 20)
             taken.update(acquired(response))
             return not errors(response) and not acquired(response) and len(taken) >= len(expected)
@@ -133,7 +136,7 @@ class ShareGroup:
         try:
             wait_for(f"the records of {self.name}", has_all)
         finally:
-            assert taken == expected, taken
+            assert taken == expected, (taken, errors(response))
         for offset in sorted(taken):
             member.acknowledge(offset, RELEASE if offset in released else ACCEPT)
         member.close()
@@ -191,7 +194,9 @@ class Member:
     version = 2
 
     def __init__(self, group: ShareGroup, partition: int) -> None:
-        self.group, self.partition, self.id, self.epoch = group, partition, str(uuid.uuid4()), OPEN
+        self.group, self.partition, self.epoch = group, partition, OPEN
+        # Kafka 4.1 accepts only this form.
+        self.id = base64.urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=")
         self.endpoint = connect(group.cluster, group.cluster.leader(group.name, partition))
 
     def fetch(self, count: int = 500, **fields: Any) -> Message:

@@ -15,14 +15,14 @@ use vltava_coordinator::records::LogRecord;
 use vltava_coordinator::records::share_group::{SHARE_PAGE, SHARE_PARTITION, ShareGroupRecord, StoredPartition};
 use vltava_coordinator::share::{Page, Snapshot, UnfinishedRange};
 use vltava_metadata::ClusterImage;
-use vltava_types::{LeaderEpoch, Offset, PartitionIndex, TopicPartition};
+use vltava_types::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 
 use super::{Findings, Release};
 use crate::internal_logs::{DERIVED_TYPES, kind_of, owner_of};
 use crate::share_records::{ACKNOWLEDGED, ARCHIVING, AVAILABLE, PartitionList, State, StateBatch, StateKey};
 use loader::GroupType;
-pub use reading::QueueRecords;
-use reading::{Obstacle, type_of};
+pub use reading::{Pending, QueueRecords};
+use reading::{needs_restatement, type_of};
 
 /// Kafka stores a state as one record of at most 1 MB, with 20 bytes for each batch. This leaves it room to grow.
 const MAX_STATE_BATCHES: usize = 25_000;
@@ -49,8 +49,8 @@ pub struct Appends {
     pub offsets_topic: BTreeMap<PartitionIndex, Vec<LogRecord>>,
     pub state_topic: BTreeMap<PartitionIndex, Vec<LogRecord>>,
     /// The partitions of `__consumer_offsets` whose **log start offset must move to the first appended record**, or Kafka
-    /// cannot load them. Each has such a record.
-    pub restated: BTreeSet<PartitionIndex>,
+    /// cannot load them. Each has such a record. The offsets of its open transactions must follow the appended records.
+    pub restated: BTreeMap<PartitionIndex, Vec<Pending>>,
 }
 
 /// By group id, each share partition's state. `None` until the first fetch.
@@ -61,9 +61,9 @@ pub fn to_kafka(source: &Source<'_>, findings: &mut Findings) -> Appends {
     let mut appends = Appends::default();
     for (&index, records) in source.records {
         let groups = read_groups(records, findings);
-        report_losses(records, &groups, source.release, findings);
-        let mut appended = if Obstacle::find(records, source.release).is_some() {
-            appends.restated.insert(index);
+        report_losses(&groups, source.release, findings);
+        let mut appended = if needs_restatement(records, source.release) {
+            appends.restated.insert(index, reading::pending(records));
             restatement(records)
         } else {
             vec![]
@@ -75,9 +75,10 @@ pub fn to_kafka(source: &Source<'_>, findings: &mut Findings) -> Appends {
         for (group_id, stored) in &groups {
             appended.push(convert_group(source, group_id, stored, &mut appends.state_topic).encode(group_id));
         }
-        if appended.is_empty() && appends.restated.contains(&index) {
-            // Kafka skips it.
-            appended.push(LogRecord { key: Vec::from(SHARE_PARTITION.to_be_bytes()).into(), value: None });
+        if appended.is_empty() && appends.restated.contains_key(&index) {
+            // Kafka skips it, and it deletes nothing after a later import.
+            let nothing = TopicPartition { topic_id: TopicId::ZERO, partition: PartitionIndex(0) };
+            appended.push(ShareGroupRecord::Partition(nothing, None).encode(""));
         }
         if !appended.is_empty() {
             appends.offsets_topic.insert(index, appended);
@@ -89,7 +90,7 @@ pub fn to_kafka(source: &Source<'_>, findings: &mut Findings) -> Appends {
 /// For one node's dry run: what its queues would lose.
 pub fn report(records: &[LogRecord], release: Release, findings: &mut Findings) {
     let groups = read_groups(records, findings);
-    report_losses(records, &groups, release, findings);
+    report_losses(&groups, release, findings);
 }
 
 fn read_groups(records: &[LogRecord], findings: &mut Findings) -> Groups {
@@ -117,13 +118,7 @@ fn read_groups(records: &[LogRecord], findings: &mut Findings) -> Groups {
     groups
 }
 
-fn report_losses(records: &[LogRecord], groups: &Groups, release: Release, findings: &mut Findings) {
-    if let Some(Obstacle { pending_group: Some(group_id), .. }) = Obstacle::find(records, release) {
-        findings.refuse(format_args!(
-            "group {group_id} has offsets in an open transaction, and its partition of __consumer_offsets must be \
-             rewritten for Kafka. Start the cluster, stop the group's application, and let the transaction end"
-        ));
-    }
+fn report_losses(groups: &Groups, release: Release, findings: &mut Findings) {
     if release == Release::V4_1 && !groups.is_empty() {
         findings.note("queues are a preview in Kafka 4.1, which cannot renew locks and reports no lag");
     }

@@ -2,18 +2,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
+use bytes::{BufMut as _, Bytes};
 use vltava_coordinator::records::LogRecord;
+use vltava_coordinator::records::codec::Reader;
 use vltava_coordinator::records::share_group::{SHARE_PAGE, SHARE_PARTITION};
 use vltava_protocol::batch::ControlKind;
-use vltava_types::{Offset, ProducerId};
+use vltava_types::{Offset, ProducerEpoch, ProducerId};
 
 use super::loader::{GroupType, Loader, classify};
 use crate::internal_logs::{DERIVED_TYPES, kind_of, owner_of, records_of};
 use crate::returning::Release;
 
-/// No record of a log has this kind.
-const OBSTACLE_KEY: &[u8] = &(-1_i16).to_be_bytes();
+// No record of a log has these kinds.
+/// Its value is the newest release that cannot load the log's history. It precedes all live records of the partition.
+const OBSTACLE: i16 = -1;
+/// A record of an open transaction. Its key has the producer's id and epoch, and then the record's own key.
+const PENDING: i16 = -2;
+
+/// Adjacent records of one open transaction.
+pub type Pending = ((ProducerId, ProducerEpoch), Vec<LogRecord>);
 
 /// Reads one partition of `__consumer_offsets`, and keeps the live records that the conversion needs.
 #[derive(Default)]
@@ -22,15 +29,8 @@ pub struct QueueRecords {
     /// By key, the last record that has taken effect, and its offset.
     latest: BTreeMap<Bytes, (Offset, LogRecord)>,
     /// The records of each open transaction.
-    pending: BTreeMap<ProducerId, Vec<(Offset, LogRecord)>>,
+    pending: BTreeMap<ProducerId, Vec<(ProducerEpoch, Offset, LogRecord)>>,
     loader: Loader,
-}
-
-/// Says that Kafka cannot load the log's history. It travels as the first record, before all of the partition's live ones.
-pub(super) struct Obstacle {
-    last_release: u8,
-    /// A group with offsets in an open transaction.
-    pub pending_group: Option<String>,
 }
 
 impl QueueRecords {
@@ -46,13 +46,17 @@ impl QueueRecords {
             if header.is_control() {
                 let pending = self.pending.remove(&header.producer_id).unwrap_or_default();
                 if ControlKind::from_key(&record.key) == Some(ControlKind::Commit) {
-                    pending.into_iter().for_each(|(offset, record)| self.apply(offset, record));
+                    pending.into_iter().for_each(|(_, offset, record)| self.apply(offset, record));
                 }
                 continue;
             }
             self.loader.replay(&record);
             if header.is_transactional() {
-                self.pending.entry(header.producer_id).or_default().push((offset, detach(&record)));
+                self.pending.entry(header.producer_id).or_default().push((
+                    header.producer_epoch,
+                    offset,
+                    detach(&record),
+                ));
             } else {
                 self.apply(offset, detach(&record));
             }
@@ -62,6 +66,7 @@ impl QueueRecords {
     /// The records of share groups, or those of all groups if Kafka cannot load the log.
     #[must_use]
     pub fn finish(self) -> Vec<LogRecord> {
+        let pending = self.pending_records();
         let live = self.latest.into_values().map(|(_, record)| record).filter(|record| record.value.is_some());
         let mut live = Vec::from_iter(live);
         let known = live.iter().filter(|record| !DERIVED_TYPES.contains(&kind_of(record)));
@@ -75,14 +80,34 @@ impl QueueRecords {
             live.retain(is_of_share_group);
             return live;
         };
-        let pending_group = self.pending.values().flatten().find_map(|(_, record)| owner_of(record));
-        live.insert(0, Obstacle { last_release: release as u8, pending_group }.encode());
-        live
+        let key = Vec::from(OBSTACLE.to_be_bytes()).into();
+        [vec![LogRecord { key, value: Some(vec![release as u8].into()) }], live, pending].concat()
+    }
+
+    /// Without those that a later record outweighs.
+    fn pending_records(&self) -> Vec<LogRecord> {
+        let mut records = vec![];
+        for (producer_id, pending) in &self.pending {
+            for (epoch, offset, record) in pending.iter().filter(|(_, offset, record)| !self.has_later(*offset, record))
+            {
+                let mut key = Vec::from(PENDING.to_be_bytes());
+                key.put_i64(producer_id.value());
+                key.put_i16(epoch.value());
+                key.put_slice(&record.key);
+                records.push((*offset, LogRecord { key: key.into(), value: record.value.clone() }));
+            }
+        }
+        records.sort_by_key(|(offset, _)| *offset);
+        records.into_iter().map(|(_, record)| record).collect()
+    }
+
+    fn has_later(&self, offset: Offset, record: &LogRecord) -> bool {
+        self.latest.get(&record.key).is_some_and(|(latest, _)| offset < *latest)
     }
 
     /// Of two records with one key the later wins, wherever the markers are.
     fn apply(&mut self, offset: Offset, record: LogRecord) {
-        if self.latest.get(&record.key).is_some_and(|(latest, _)| offset < *latest) {
+        if self.has_later(offset, &record) {
             return;
         }
         // Only an open transaction can bring an earlier record that the tombstone must outweigh.
@@ -94,24 +119,27 @@ impl QueueRecords {
     }
 }
 
-impl Obstacle {
-    /// `records` are those of [`QueueRecords::finish`].
-    pub fn find(records: &[LogRecord], release: Release) -> Option<Self> {
-        let record = records.first().filter(|record| record.key == OBSTACLE_KEY)?;
-        let (&last_release, pending) = record.value.as_ref()?.split_first()?;
-        let pending_group = pending.get(1..).map(|group_id| String::from_utf8_lossy(group_id).into_owned());
-        (release as u8 <= last_release).then_some(Self { last_release, pending_group })
-    }
+/// Whether the release cannot load the log's history. `records` are those of [`QueueRecords::finish`].
+pub(super) fn needs_restatement(records: &[LogRecord], release: Release) -> bool {
+    let obstacle = records.first().filter(|record| kind_of(record) == OBSTACLE);
+    obstacle.and_then(|record| record.value.as_ref()?.first()).is_some_and(|newest| release as u8 <= *newest)
+}
 
-    fn encode(&self) -> LogRecord {
-        let mut value = vec![self.last_release];
-        // A group id may be empty.
-        if let Some(group_id) = &self.pending_group {
-            value.push(1);
-            value.extend(group_id.as_bytes());
+/// In the order of the log.
+pub(super) fn pending(records: &[LogRecord]) -> Vec<Pending> {
+    let read = |record: &LogRecord| {
+        let mut key = Reader(&record.key[size_of::<i16>()..]);
+        let producer = (ProducerId(key.i64().ok()?), ProducerEpoch(key.i16().ok()?));
+        Some((producer, LogRecord { key: record.key.slice_ref(key.0), value: record.value.clone() }))
+    };
+    let mut runs = Vec::<Pending>::new();
+    for (producer, record) in records.iter().filter(|record| kind_of(record) == PENDING).filter_map(read) {
+        match runs.last_mut() {
+            Some((last, run)) if *last == producer => run.push(record),
+            _ => runs.push((producer, vec![record])),
         }
-        LogRecord { key: Bytes::from_static(OBSTACLE_KEY), value: Some(value.into()) }
     }
+    runs
 }
 
 pub(super) fn type_of(record: &LogRecord) -> Option<GroupType> {

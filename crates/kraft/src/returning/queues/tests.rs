@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use vltava_coordinator::records::share_group::{GroupMetadata, MemberMetadata};
 use vltava_coordinator::share::Cause;
-use vltava_types::{TimestampMs, TopicId};
+use vltava_types::TimestampMs;
 
 use super::*;
 use crate::returning::batches;
