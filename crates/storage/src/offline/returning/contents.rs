@@ -130,7 +130,9 @@ fn examine_log(
     let entry = |checkpoint: &Option<OffsetCheckpoint>| checkpoint.as_ref()?.get(&partition);
     let start_offset = entry(&checkpoints.starts).unwrap_or(first_segment);
     let epochs = EpochCheckpoint::new(directory).read()?;
-    let is_damaged = end_offset.is_none() || epochs.is_none() || checkpoints.starts.is_none() || is_swapping;
+    // A log gets that checkpoint with its first record.
+    let lacks_epochs = epochs.is_none() && end_offset != Some(first_segment);
+    let is_damaged = end_offset.is_none() || lacks_epochs || checkpoints.starts.is_none() || is_swapping;
     let is_marked = checkpoints.incomplete_marks.is_none() || entry(&checkpoints.incomplete_marks).is_some();
     let is_shortened = end_offset < entry(&checkpoints.recovery_points);
     Ok(Some(ReturningLog {
