@@ -11,13 +11,16 @@ from sources import jars
 from stream_threads import StreamThread, subtopology
 
 from harness.processes import replicated_on, wait_for
-from harness.takeover import import_kafka, successor
+from harness.takeover import directories, import_kafka, successor
 from harness.way_back import convert, returned
 
 pytestmark = pytest.mark.long
 
 
 def go_to_kafka(vltava, release, adopt):
+    # An imported log is doubtful until its broker has recorded that it is in sync.
+    marks = [directory / "vltava-doubtful-replicas" for node in vltava.brokers for directory in directories(node)]
+    wait_for("complete logs", lambda: all(it.read_text() == "0\n0\n" for it in marks))
     vltava.stop()
     said = "".join(convert(vltava, release[:3]))
     return adopt(returned(vltava, jars(release))).start(), said

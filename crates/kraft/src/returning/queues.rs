@@ -27,8 +27,8 @@ use reading::{needs_restatement, type_of};
 /// Kafka stores a state as one record of at most 1 MB, with 20 bytes for each batch. This leaves it room to grow.
 const MAX_STATE_BATCHES: usize = 25_000;
 
-/// `ShareGroupTargetAssignmentMember`, which an import has left.
-const MEMBER_TARGET: i16 = 12;
+/// `ShareGroupTargetAssignmentMember` and `ShareGroupTargetAssignmentMetadata`, in the order in which Kafka deletes them.
+const TARGET_ASSIGNMENT: [i16; 2] = [13, 12];
 
 pub struct Source<'a> {
     pub image: &'a ClusterImage,
@@ -66,12 +66,11 @@ pub fn to_kafka(source: &Source<'_>, findings: &mut Findings) -> Appends {
             appends.restated.insert(index, reading::pending(records));
             restatement(records)
         } else {
-            vec![]
+            // An import has left these records. Without them, Kafka computes a new assignment.
+            tombstones(records, TARGET_ASSIGNMENT)
         };
         // Otherwise a later import would find the old progress.
-        let obsolete = [SHARE_PARTITION, SHARE_PAGE, MEMBER_TARGET];
-        let obsolete = records.iter().filter(|record| obsolete.contains(&kind_of(record)));
-        appended.extend(obsolete.map(|record| LogRecord { key: record.key.clone(), value: None }));
+        appended.extend(tombstones(records, [SHARE_PARTITION, SHARE_PAGE]));
         for (group_id, stored) in &groups {
             appended.push(convert_group(source, group_id, stored, &mut appends.state_topic).encode(group_id));
         }
@@ -91,6 +90,12 @@ pub fn to_kafka(source: &Source<'_>, findings: &mut Findings) -> Appends {
 pub fn report(records: &[LogRecord], release: Release, findings: &mut Findings) {
     let groups = read_groups(records, findings);
     report_losses(&groups, release, findings);
+}
+
+/// In the order of `kinds`.
+fn tombstones(records: &[LogRecord], kinds: [i16; 2]) -> Vec<LogRecord> {
+    let obsolete = kinds.into_iter().flat_map(|kind| records.iter().filter(move |record| kind_of(record) == kind));
+    obsolete.map(|record| LogRecord { key: record.key.clone(), value: None }).collect()
 }
 
 fn read_groups(records: &[LogRecord], findings: &mut Findings) -> Groups {

@@ -131,7 +131,9 @@ impl Participant {
             let mut restated = vec![];
             for append in appends.iter().filter(|append| append.directory_id == identity.directory_id) {
                 add_append(&mut of_directory, logs, append)?;
-                restated.extend(logs.get(&append.partition).filter(|_| append.is_log_start));
+                if append.is_log_start {
+                    restated.extend(logs.get(&append.partition).map(|log| (log, &append.batches)));
+                }
             }
             of_directory.skip_records(directory.path(), &restated)?;
             files.push(of_directory);

@@ -44,8 +44,8 @@ pub(super) const fn classify(kind: i16) -> Option<(GroupType, Subject)> {
     let subject = match kind {
         2 | 3 | 11 | 17 => Subject::Group,
         5 | 10 | 19 => Subject::Member,
-        6 | 13 | 20 => Subject::Target,
-        7 | 12 | 21 => Subject::MemberTarget,
+        6 | 12 | 20 => Subject::Target,
+        7 | 13 | 21 => Subject::MemberTarget,
         8 | 14 | 22 => Subject::CurrentAssignment,
         _ => Subject::Other,
     };

@@ -53,6 +53,12 @@ fn a_history_that_kafka_would_refuse_is_restated() {
 }
 
 #[test]
+fn an_imported_target_assignment_is_deleted_after_those_of_its_members() {
+    let of_kind = |kind: u8| LogRecord { key: [&[0, kind], &group("x").key[2..]].concat().into(), ..group("x") };
+    assert_eq!(appended(&[group("x"), of_kind(13), of_kind(12)], 0), "-dx -cx +fx");
+}
+
+#[test]
 fn the_list_that_an_import_has_left_does_not_revive_a_deleted_group() {
     assert_eq!(appended(&[PartitionList::default().encode("x")], 0), "restated -564c");
 }

@@ -5,12 +5,13 @@ use std::path::Path;
 
 use bytes::Bytes;
 use vltava_host::fs;
+use vltava_protocol::batch;
 use vltava_replication::EpochCache;
 use vltava_types::{LeaderEpoch, Offset, TopicId};
 
 use crate::error::AtPath;
 use crate::file::names::{LOG_SUFFIX, OFFSET_INDEX_SUFFIX, TIME_INDEX_SUFFIX};
-use crate::log_dir::LOG_START_CHECKPOINT;
+use crate::log_dir::{HIGH_WATERMARK_CHECKPOINT, LOG_START_CHECKPOINT};
 use crate::state::{epoch_checkpoint, partition_metadata};
 use crate::{METADATA_TOPIC_DIRECTORY, MetaProperties, OffsetCheckpoint, PartitionName, StorageError};
 
@@ -51,12 +52,21 @@ impl KafkaFiles {
         self.add_segment(&log.partition, log.epochs.clone(), epoch, log.end_offset, batches);
     }
 
-    /// Makes these logs of the directory start at their ends, and so with their appended batches.
-    pub fn skip_records(&mut self, directory: &Path, logs: &[&ReturningLog]) -> Result<(), StorageError> {
-        if !logs.is_empty() {
-            let starts = logs.iter().map(|log| (log.partition.clone(), log.end_offset));
-            let text = OffsetCheckpoint::open(directory.join(LOG_START_CHECKPOINT))?.print_with(starts);
-            self.contents.insert(LOG_START_CHECKPOINT.to_owned(), text.into());
+    /// Makes these logs of the directory start with their appended batches. The batches count as committed, because
+    /// Kafka's coordinator fails reads at a high watermark before the first one.
+    pub fn skip_records(&mut self, directory: &Path, logs: &[(&ReturningLog, &Bytes)]) -> Result<(), StorageError> {
+        if logs.is_empty() {
+            return Ok(());
+        }
+        let (mut starts, mut ends) = (vec![], vec![]);
+        for (log, batches) in logs {
+            let last = batch::batches(batches).map_while(Result::ok).last();
+            starts.push((log.partition.clone(), log.end_offset));
+            ends.push((log.partition.clone(), last.map_or(log.end_offset, |last| last.header.next_offset())));
+        }
+        for (name, offsets) in [(LOG_START_CHECKPOINT, starts), (HIGH_WATERMARK_CHECKPOINT, ends)] {
+            let text = OffsetCheckpoint::open(directory.join(name))?.print_with(offsets);
+            self.contents.insert(name.to_owned(), text.into());
         }
         Ok(())
     }
@@ -81,7 +91,8 @@ impl KafkaFiles {
 
     /// The new directories, and the files outside them.
     pub(super) fn roots(&self) -> Vec<String> {
-        let is_inside = |path: &str| path.split_once('/').is_some_and(|(first, _)| self.new_directories.contains(first));
+        let is_inside =
+            |path: &str| path.split_once('/').is_some_and(|(first, _)| self.new_directories.contains(first));
         self.new_directories.iter().chain(self.contents.keys().filter(|path| !is_inside(path))).cloned().collect()
     }
 
