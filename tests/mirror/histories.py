@@ -8,6 +8,7 @@ from contextlib import closing
 from typing import Any
 
 from audit import LIVE, Client
+from compare import errors
 from confluent_kafka import ShareConsumer
 from endpoint import BROKER, CLIENT_METRICS, GROUP, TOPIC
 from mirroring import TIMEOUT, producer
@@ -112,7 +113,16 @@ class History:
             written = produce(self.cluster, "orders", self.records(100, partition=index), compression_type=codec,
                               batch_num_messages=7)
             end = (self.random.choice(written).offset() or 0) // 2
-            self.client.require("DeleteRecords", Topics=Topic(self.client, "orders").partition(index, Offset=end))
+            self.trim(index, end)
+
+    def trim(self, index: int, end: int) -> None:
+        """Kafka sometimes lets the request time out although all replicas have deleted, so it is repeated."""
+        request = {"Topics": Topic(self.client, "orders").partition(index, Offset=end), "TimeoutMs": 5000}
+
+        def succeeds() -> bool:
+            return not errors(self.client.ask(self.cluster.leader("orders", index), "DeleteRecords", **request))
+
+        wait_for("the deletion", succeeds, TIMEOUT / 2)
 
     def compact(self) -> None:
         first, *_ = produce(self.cluster, "table", [{"key": b"again", "value": b"old"}, *self.records(20)])
