@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use vltava_acl::AclBinding;
 use vltava_metadata::controller::{Controller, ControllerConfig};
-use vltava_metadata::elections::ElectionState;
+use vltava_metadata::ElectionState;
 use vltava_metadata::quotas::{EntityName, IpQuota, QuotaEntity, QuotaKey, QuotaValue};
 use vltava_metadata::scram::{ScramCredential, ScramMechanism};
 use vltava_metadata::{BrokerRegistration, ClusterImage, Endpoint, MetadataRecord, PartitionRecord};
