@@ -43,7 +43,6 @@ mod contents;
 mod fallbacks;
 mod file;
 mod format;
-mod growth;
 mod live_files;
 mod merge;
 mod mount;
@@ -229,13 +228,6 @@ impl Journal {
     /// See [`Journal::commit`].
     pub(crate) fn commit_appends(&self, appends: &[impl AsRef<JournalAppend>]) -> Result<Commit, StorageError> {
         let active = self.active.load(Ordering::Relaxed);
-        if self.files[active].is_growing.load(Ordering::Relaxed) {
-            let commit = self.commit_to(1 - active, appends)?;
-            self.on_commit(commit, appends);
-            if commit != Commit::NoSpace {
-                return Ok(commit);
-            }
-        }
         for index in [active, 1 - active] {
             let commit = self.commit_to(index, appends)?;
             self.on_commit(commit, appends);
@@ -282,8 +274,7 @@ impl Journal {
     fn commit_to(&self, index: usize, appends: &[impl AsRef<JournalAppend>]) -> Result<Commit, StorageError> {
         let was_large = self.files[index].is_large();
         let commit = self.files[index].commit(appends, &self.releases)?;
-        let wants_to_grow = self.files[index].wanted_size.load(Ordering::Relaxed) > 0;
-        if wants_to_grow || (!was_large && self.files[index].is_large()) {
+        if !was_large && self.files[index].is_large() {
             self.needs_maintenance.notify_one();
         }
         let Some(volume) = self.volume.get().filter(|_| commit == Commit::Durable) else { return Ok(commit) };
@@ -296,8 +287,7 @@ impl Journal {
 
     pub(crate) fn has_spare_file(&self) -> bool {
         let active = self.active.load(Ordering::Relaxed);
-        let is_growing = self.files.iter().any(|file| file.is_growing.load(Ordering::Relaxed));
-        !is_growing && self.files[active].takes_commits() && self.files[1 - active].has_room_below(MAX_SPARE_PERCENT)
+        self.files[active].takes_commits() && self.files[1 - active].has_room_below(MAX_SPARE_PERCENT)
     }
 
     fn on_commit(&self, commit: Commit, appends: &[impl AsRef<JournalAppend>]) {

@@ -38,7 +38,7 @@ impl Journal {
         }
     }
 
-    /// Creates missing files, grows or shrinks them, and recycles full ones after syncing their segments. If space or
+    /// Creates missing files, shrinks oversized ones, and recycles full ones after syncing their segments. If space or
     /// file descriptors are lacking ([`StorageError::is_full`]), try again later. Any other error means that the log
     /// directory has failed.
     pub async fn maintain(self: &Arc<Self>) -> Result<(), StorageError> {
@@ -49,7 +49,6 @@ impl Journal {
                 other => other?,
             }
         }
-        ignore_if_full(self.grow_ahead().await)?;
         outcome
     }
 

@@ -11,7 +11,7 @@ use vltava_host::fs;
 use vltava_types::Offset;
 
 use super::format::{self, End, FIRST_ENTRY_POSITION};
-use super::size::{self, BASE_BYTES, MIN_BYTES, Space};
+use super::size::{self, BASE_BYTES, Space};
 use super::volume::Volume;
 use super::writer::Writer;
 use super::{Commit, JournalAppend, live_files};
@@ -34,10 +34,6 @@ pub(super) struct JournalFile {
     used_percent: AtomicU8,
     /// The file's size, for readers that must not wait for a write.
     size: AtomicU64,
-    /// The size to which it should grow in the background, or zero. [`super::growth`] takes it.
-    pub wanted_size: AtomicU64,
-    /// Set while it grows in the background. A commit to it would then wait.
-    pub is_growing: AtomicBool,
     /// The logs with live entries. Changed only under the lock of `open`, and never held over I/O.
     logs: Mutex<BTreeMap<Arc<str>, Segments>>,
 }
@@ -49,8 +45,6 @@ struct OpenFile {
     /// Space for a cancel entry of each log, so that a full file or disk never prevents a deletion.
     reserved_bytes: u64,
     max_size: u64,
-    /// Keeps each commit from asking for the same size again.
-    last_wanted_size: u64,
     /// When it was last recycled with entries that needed its size.
     last_needed: Instant,
     /// Whether [`live_files`] has the salt. It may lag by only one recycling.
@@ -66,8 +60,6 @@ impl JournalFile {
             is_sealed,
             used_percent: AtomicU8::new(0),
             size: AtomicU64::new(0),
-            wanted_size: AtomicU64::new(0),
-            is_growing: AtomicBool::new(false),
             logs: Mutex::default(),
         }
     }
@@ -119,12 +111,6 @@ impl JournalFile {
             return Ok(Commit::Stale);
         }
         self.used_percent.store((needed_size * 100 / limit) as u8, Ordering::Relaxed);
-        if let Some(size) = size::ahead(open.writer.size, needed_size, limit)
-            && open.last_wanted_size < size
-        {
-            open.last_wanted_size = size;
-            self.wanted_size.store(size, Ordering::Relaxed);
-        }
         self.outcome_of(open.writer.append(appends))
     }
 
@@ -211,19 +197,6 @@ impl JournalFile {
         self.open.lock().as_ref().is_some_and(|open| space.is_oversized(open.writer.size, unneeded_for(open)))
     }
 
-    /// Takes one step towards `size`. Returns false if the file is that large already, or may not grow.
-    pub fn grow(&self, size: u64) -> Result<bool, StorageError> {
-        let mut open = self.open.lock();
-        let Some(open) = open.as_mut().filter(|_| self.takes_commits()) else { return Ok(false) };
-        let next_size = (open.writer.size + MIN_BYTES).min(size).min(open.max_size);
-        if next_size <= open.writer.size {
-            return Ok(false);
-        }
-        open.writer.grow_to(next_size)?;
-        self.size.store(open.writer.size, Ordering::Relaxed);
-        Ok(true)
-    }
-
     /// Frees a part of the space that is beyond both the entries and [`BASE_BYTES`]. Returns whether there was any.
     pub fn shrink(&self, space: Space) -> Result<bool, StorageError> {
         let mut open = self.open.lock();
@@ -281,19 +254,11 @@ impl JournalFile {
             })?,
         };
         let max_size = max_size.max(writer.size);
-        let open = open.insert(OpenFile {
-            max_size,
-            last_wanted_size: 0,
-            last_needed,
-            writer,
-            reserved_bytes: 0,
-            is_recorded: false,
-        });
+        let open = open.insert(OpenFile { max_size, last_needed, writer, reserved_bytes: 0, is_recorded: false });
         live_files::record(log_dir, index, open.writer.salt)?;
         open.is_recorded = true;
         self.size.store(open.writer.size, Ordering::Relaxed);
         self.used_percent.store(0, Ordering::Relaxed);
-        self.wanted_size.store(0, Ordering::Relaxed);
         self.is_sealed.store(false, Ordering::Release);
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! Decides how large a journal file may be (ADR 8). Owns no file or clock.
 //!
 //! Recycling a file takes a sync for each log in it. The file therefore grows with the number of those logs, which keeps
-//! the syncs per journaled byte constant. It grows only a little ahead of its commits.
+//! the syncs per journaled byte constant. It grows only as commits fill it.
 
 use std::time::Duration;
 
@@ -16,9 +16,6 @@ const MAX_BYTES: u64 = if cfg!(vltava_sim) { 32 << 10 } else { 1 << 30 };
 pub(super) const BYTES_PER_LOG: u64 = if cfg!(vltava_sim) { 8 << 10 } else { 512 << 10 };
 
 const MIN_STEP_BYTES: u64 = if cfg!(vltava_sim) { 1 << 10 } else { 128 << 10 };
-
-/// How far a file is zeroed beyond its entries, at most.
-pub(super) const MAX_AHEAD_BYTES: u64 = if cfg!(vltava_sim) { 4 << 10 } else { 16 << 20 };
 
 /// A file grows only if the usable space at its last recycling was this many times its new size.
 const FREE_SPACE_FACTOR: u64 = 32;
@@ -76,13 +73,6 @@ pub(super) fn is_needed(size: u64, used_bytes: u64) -> bool {
     BASE_BYTES.max(size / 4) < used_bytes
 }
 
-/// The size to which a file should grow in the background. `None` until its entries have used half of the space ahead.
-pub(super) fn ahead(size: u64, used_bytes: u64, limit: u64) -> Option<u64> {
-    let ahead_bytes = (2 * used_bytes).min(MAX_AHEAD_BYTES);
-    let is_due = size < limit && size < used_bytes + ahead_bytes / 2;
-    is_due.then(|| (used_bytes + ahead_bytes).next_multiple_of(MIN_BYTES).min(limit))
-}
-
 /// The size to which a file grows for a commit. Each step takes several writes, for which that commit waits.
 pub(super) const fn grown(needed_bytes: u64) -> u64 {
     needed_bytes.next_multiple_of(if needed_bytes <= BASE_BYTES { MIN_STEP_BYTES } else { MIN_BYTES })
@@ -103,13 +93,6 @@ mod tests {
         assert_eq!([0, 1, 8].map(|gib| mib(5_000, space(gib))), [0, 32, 256]);
         assert_eq!(mib(5_000, Space { is_own_volume: true, ..space(2) }), 512);
         assert_eq!(mib(5_000, Space { allows_large_files: false, ..space(100) }), 64);
-    }
-
-    #[test]
-    fn a_file_is_zeroed_ahead_of_its_entries_up_to_its_limit() {
-        let mib = |(size, used): (u64, u64)| ahead(size << 20, used << 20, 100 << 20).map(|size| size >> 20);
-        let files = [(1, 0), (1, 1), (40, 32), (40, 33), (95, 90), (100, 99)];
-        assert_eq!(files.map(mib), [None, Some(3), None, Some(49), Some(100), None]);
     }
 
     #[test]

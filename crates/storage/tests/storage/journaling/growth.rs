@@ -1,4 +1,4 @@
-//! How the journal's files grow and shrink.
+//! Journals whose files exceed 64 MiB.
 
 use std::time::Duration;
 
@@ -84,51 +84,4 @@ async fn entries_after_a_hole_of_any_size_are_found() {
     let loaded = recover(root.path()).await;
     assert_eq!(show(&loaded.log), "0..=1@0");
     assert!(loaded.log_dir.is_possibly_incomplete(&name()));
-}
-
-#[tokio::test]
-async fn both_files_are_zeroed_ahead_so_that_no_commit_grows_one() {
-    let root = tempfile::tempdir().expect("a temporary directory");
-    let (log_dir, mut log) = start(root.path()).await;
-    let journal = log_dir.journal();
-    for _ in 0..60 {
-        let size = journal.size_bytes();
-        append_bytes(&mut log, 100 << 10);
-        assert_eq!(commit(&log_dir, &mut log), Commit::Durable);
-        assert_eq!(journal.size_bytes(), size);
-        journal.maintain().await.expect("there is space");
-    }
-    assert_eq!(journal.size_bytes(), 2 * first_file_mib(root.path()) * MIB);
-    assert!(first_file_mib(root.path()) <= 18);
-    drop((log, log_dir));
-    fs::write(segment(root.path()), b"").expect("written");
-    assert_eq!(recover(root.path()).await.log.log_end_offset(), Offset(60));
-}
-
-#[tokio::test]
-async fn commits_go_to_the_spare_file_while_the_active_one_grows() {
-    let root = tempfile::tempdir().expect("a temporary directory");
-    let (log_dir, mut log) = start(root.path()).await;
-    for _ in 0..4 {
-        append_bytes(&mut log, 200 << 10);
-        assert_eq!(commit(&log_dir, &mut log), Commit::Durable);
-    }
-    // A commit before each step of the growth.
-    let mut growth = Box::pin(log_dir.journal().maintain());
-    let grown = std::future::poll_fn(|context| {
-        let poll = growth.as_mut().poll(context);
-        append_and_commit(&log_dir, &mut log, 1, 0);
-        poll
-    });
-    grown.await.expect("there is space");
-    let spare = fs::read(root.path().join("vltava-journal-1")).expect("read");
-    assert!(spare[512..].iter().any(|byte| *byte != 0));
-
-    let end_offset = log.log_end_offset();
-    drop(growth);
-    drop((log, log_dir));
-    fs::write(segment(root.path()), b"").expect("written");
-    let loaded = recover(root.path()).await;
-    assert_eq!(loaded.log.log_end_offset(), end_offset);
-    assert!(!loaded.log_dir.is_possibly_incomplete(&name()));
 }
