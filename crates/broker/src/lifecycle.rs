@@ -40,6 +40,9 @@ const REGISTRATION_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The timeout of one registration attempt.
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long a broker that is stopped during its start waits for the answer to its last registration attempt.
+const LAST_REGISTRATION_WAIT: Duration = Duration::from_secs(1);
+
 /// The heartbeat interval while the broker waits to be unfenced or to be allowed to shut down.
 const FAST_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -143,6 +146,10 @@ impl Lifecycle {
         }
         let mut state = self.state.clone();
         if *state.borrow() == BrokerState::Starting {
+            // The controller may be accepting a registration. The clean-shutdown marker then needs its epoch.
+            self.wants_shutdown.send_replace(true);
+            let registered = state.wait_for(|state| *state != BrokerState::Starting);
+            drop(timeout_at(Instant::now() + LAST_REGISTRATION_WAIT, registered).await);
             return false;
         }
         let (began, timeout) = (Instant::now(), self.settings.controlled_shutdown_timeout);
@@ -302,6 +309,10 @@ impl<R: Replicas> Session<R> {
                 Err(unavailable) => tracing::info!(name: "every-30-seconds", %unavailable, "not registered yet"),
             }
             sleep(REGISTRATION_RETRY_INTERVAL).await;
+            if *self.shutdown_wanted.borrow() && *self.state.borrow() == BrokerState::Starting {
+                // The broker might end before it has learned the epoch of another attempt.
+                return std::future::pending().await;
+            }
         }
     }
 

@@ -5,6 +5,7 @@
 //! simulator, other tasks run at each of those points.
 
 use std::panic::resume_unwind;
+use std::sync::mpsc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -43,8 +44,8 @@ pub async fn disk_io<T>(work: impl FnOnce() -> T) -> T {
     task::with_disk_delay(work).await
 }
 
-/// Runs blocking `work` for each item, on this thread and up to `threads - 1` new ones. No item is begun after an error.
-/// This thread calls `on_progress` after each of its own items. The simulator runs them all here, in order.
+/// Runs blocking `work` for each item, on up to `threads` threads. No item is begun after an error. The calling thread
+/// calls `on_progress` after each item. The simulator runs them all on that thread, in order.
 pub fn try_for_each<T, E: Send>(
     threads: usize,
     items: impl ExactSizeIterator<Item = T> + Send,
@@ -62,13 +63,21 @@ pub fn try_for_each<T, E: Send>(
         Ok(())
     };
     let name = std::thread::current().name().unwrap_or_default().to_owned();
+    let (sender, progress) = mpsc::channel();
     std::thread::scope(|scope| {
+        let spawn = |_| {
+            let sender = sender.clone();
+            let run_and_report = move || run(&|| _ = sender.send(()));
+            std::thread::Builder::new().name(name.clone()).spawn_scoped(scope, run_and_report).ok()
+        };
         // If the system refuses a thread, the others do its share.
-        let spawn = |_| std::thread::Builder::new().name(name.clone()).spawn_scoped(scope, || run(&|| {})).ok();
-        let helpers: Vec<_> = (1..threads).map_while(spawn).collect();
-        run(&on_progress)?;
+        let helpers: Vec<_> = if threads > 1 { (0..threads).map_while(spawn).collect() } else { vec![] };
+        drop(sender);
+        progress.iter().for_each(|()| on_progress());
         helpers.into_iter().try_for_each(|helper| helper.join().unwrap_or_else(|panic| resume_unwind(panic)))
-    })
+    })?;
+    // Items are left only if there was no helper.
+    run(&on_progress)
 }
 
 /// Sleeps on a thread that may block. In the simulator it returns at once.
@@ -136,20 +145,29 @@ async fn preempt() {
 
 #[cfg(all(test, not(vltava_sim)))]
 mod tests {
+    use std::cell::Cell;
     use std::sync::Barrier;
 
     use super::try_for_each;
 
     #[test]
     fn the_error_of_any_thread_is_returned() {
-        let caller = std::thread::current().id();
-        for fails_on_caller in [false, true] {
+        for failing in 0..4 {
             let all_have_begun = Barrier::new(4);
-            let work = |_| {
+            let work = |item| {
                 all_have_begun.wait();
-                if (std::thread::current().id() == caller) == fails_on_caller { Err(()) } else { Ok(()) }
+                if item == failing { Err(()) } else { Ok(()) }
             };
             assert_eq!(try_for_each(4, 0..4, work, || {}), Err(()));
+        }
+    }
+
+    #[test]
+    fn every_item_counts_as_progress() {
+        for threads in [0, 1, 32] {
+            let steps = Cell::new(0);
+            assert_eq!(try_for_each(threads, 0..100, |_| Ok::<_, ()>(()), || steps.set(steps.get() + 1)), Ok(()));
+            assert_eq!(steps.get(), 100);
         }
     }
 }

@@ -378,13 +378,13 @@ impl Journal {
     }
 
     /// Syncs all journaled segments and removes the journal. If a crash undoes the removal, the replay changes nothing.
-    pub(crate) fn close(&self) -> Result<(), StorageError> {
+    pub(crate) fn close(&self, on_progress: &dyn Fn()) -> Result<(), StorageError> {
         self.abandon();
         let _maintenance = self.maintenance.lock();
         let segments: Vec<_> = self.files.iter().flat_map(JournalFile::seal).collect();
         self.write_behind.budget.release_reserve()?;
         segments.iter().try_for_each(|segment| segment.write_tail())?;
-        sync_together(&self.log_dir, &segments)?;
+        sync_together(&self.log_dir, &segments, on_progress)?;
         live_files::clear(&self.log_dir)?;
         self.volume.get().into_iter().for_each(Volume::close);
         self.files.iter().try_for_each(JournalFile::remove)
@@ -398,7 +398,7 @@ impl Journal {
             return;
         }
         self.has_failed_volume.store(true, Ordering::Release);
-        match task::block_in_place(|| self.close()) {
+        match task::block_in_place(|| self.close(&|| {})) {
             Ok(()) => tracing::warn!("the journal's volume has failed; its records are now in their segments"),
             Err(error) => tracing::warn!(%error, "the journal's volume has failed, and its records cannot be saved"),
         }
@@ -420,7 +420,11 @@ impl Journal {
 }
 
 /// Syncs written segments of a log directory.
-fn sync_together(log_dir: &Path, segments: &[impl Borrow<LazyFile>]) -> Result<(), StorageError> {
+fn sync_together(
+    log_dir: &Path,
+    segments: &[impl Borrow<LazyFile>],
+    on_progress: &dyn Fn(),
+) -> Result<(), StorageError> {
     let segments: Vec<&LazyFile> = segments.iter().map(Borrow::borrow).collect();
     if segments.is_empty() {
         return Ok(());
@@ -428,7 +432,11 @@ fn sync_together(log_dir: &Path, segments: &[impl Borrow<LazyFile>]) -> Result<(
     segments.iter().for_each(|segment| segment.start_sync());
     let directory = fs::Directory::open(log_dir).at(log_dir)?;
     let batch = fs::SyncBatch::new(&directory).at(log_dir)?;
-    fs::sync_concurrently(segments.iter(), |segment| batch.add(&*segment.descriptor()?).at(segment.path()), || {})?;
+    fs::sync_concurrently(
+        segments.iter(),
+        |segment| batch.add(&*segment.descriptor()?).at(segment.path()),
+        on_progress,
+    )?;
     batch.finish().at(log_dir)?;
     // The batch does not report an error that another sync has consumed.
     segments.into_iter().try_for_each(LazyFile::check_no_sync_failed)

@@ -29,6 +29,8 @@ enum Answer {
     Error(ErrorCode),
     /// Unfenced, after a delay of this many milliseconds.
     Late(u64),
+    /// Epoch 7, after a delay of this many milliseconds.
+    LateEpoch(u64),
     Silence,
 }
 
@@ -58,6 +60,7 @@ impl Controller for Scripted {
                 let text = format!("register, epoch before {}", registration.previous_broker_epoch);
                 let response = match answer {
                     Answer::Epoch(epoch) => Ok(BrokerEpoch(epoch)),
+                    Answer::LateEpoch(_) => Ok(BrokerEpoch(7)),
                     Answer::Error(code) => Err(refused(code)),
                     other => panic!("{other:?} does not answer a registration"),
                 };
@@ -73,6 +76,7 @@ impl Controller for Scripted {
                         reply(false, false)
                     }
                     Answer::Release => reply(true, true),
+                    Answer::LateEpoch(_) => panic!("{answer:?} does not answer a heartbeat"),
                     Answer::Error(code) => ControllerResponse::Heartbeat(Err(refused(code))),
                 };
                 (text, response)
@@ -83,7 +87,7 @@ impl Controller for Scripted {
         async move {
             let delay = match answer {
                 Answer::Silence => Duration::MAX,
-                Answer::Late(ms) => Duration::from_millis(ms),
+                Answer::Late(ms) | Answer::LateEpoch(ms) => Duration::from_millis(ms),
                 _ => return Ok(response),
             };
             timeout_at(deadline, sleep(delay)).await.map(|()| response).map_err(|_| ControllerUnavailable)
@@ -223,6 +227,21 @@ async fn retries_registration_and_heartbeats_faster_while_fenced() {
           700 heartbeat of epoch 7 -> Unfenced
               unfenced, session until 3700
         Running
+    "#]]
+    .assert_eq(&shown);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_during_the_start_awaits_the_registration_in_flight_and_begins_no_other() {
+    let shown = run(&[Answer::LateEpoch(300)], 50, true).await;
+    let position = |text| shown.find(text).expect(text);
+    assert!(position("registered as 7") < position("released: false"));
+
+    let shown = run(&[Answer::Error(ErrorCode::DuplicateBrokerRegistration), Answer::Epoch(7)], 50, true).await;
+    expect![[r#"
+            0 register, epoch before -1 -> Error(DuplicateBrokerRegistration)
+        released: false
+        Starting
     "#]]
     .assert_eq(&shown);
 }

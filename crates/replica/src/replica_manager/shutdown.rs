@@ -189,6 +189,6 @@ impl LogCloser {
         if !are_all_closed || disk.has_failed.load(Ordering::Acquire) || epoch == BrokerEpoch::NONE {
             return Ok(false);
         }
-        log_dir.write_clean_shutdown_marker(epoch).map(|()| true)
+        log_dir.mark_clean_shutdown(epoch, &|| self.on_progress()).map(|()| true)
     }
 }

@@ -212,7 +212,7 @@ impl<'a> Segments<'a> {
         if !targets.is_empty() {
             tracing::info!(log_dir = %self.log_dir.display(), segments = targets.len(), "replayed the journal");
         }
-        sync_together(self.log_dir, &Vec::from_iter(targets.into_iter().map(|target| target.file)))
+        sync_together(self.log_dir, &Vec::from_iter(targets.into_iter().map(|target| target.file)), &|| {})
     }
 }
 

@@ -96,7 +96,12 @@ impl LogDir {
     /// recovery, so call it only after [`Log::close`] has succeeded for every log of the directory and the checkpoints
     /// are written.
     pub fn write_clean_shutdown_marker(&self, broker_epoch: BrokerEpoch) -> Result<(), StorageError> {
-        self.journal.close()?;
+        self.mark_clean_shutdown(broker_epoch, &|| {})
+    }
+
+    /// [`LogDir::write_clean_shutdown_marker`], which calls `on_progress` after each segment.
+    pub fn mark_clean_shutdown(&self, broker_epoch: BrokerEpoch, on_progress: &dyn Fn()) -> Result<(), StorageError> {
+        self.journal.close(on_progress)?;
         if self.journal.journal_dir().is_some() {
             self.exclude_older_releases(false)?;
         }
