@@ -88,7 +88,8 @@ pub async fn run(directories: Directories, release: Release, output: Output) -> 
     security.install();
     security.follow_users(watch::channel(Arc::new(metadata.image.clone())).1);
     let is_repeated = directories.is_returning();
-    let participant = Arc::new(Participant::new(directories, Arc::clone(&metadata), release, output, Arc::clone(&security)));
+    let participant =
+        Arc::new(Participant::new(directories, Arc::clone(&metadata), release, output, Arc::clone(&security)));
     let answering = Arc::clone(&participant);
     let member = member(&config, &metadata, Arc::new(move |question| answering.answer(question)));
     let exchange = Exchange::open(&config, &security, member).await?;

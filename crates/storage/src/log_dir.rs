@@ -48,8 +48,8 @@ pub(crate) use entries::Entry;
 pub use hosted_topics::HostedTopics;
 pub use loading::{LoadFailure, LoadedLog};
 pub(crate) use markers::{
-    CLEAN_SHUTDOWN_FILE, FAILED_FILE, INCOMPLETE_MARKS_FILE, mark_metadata_replaced, parse_clean_shutdown_marker, print_clean_shutdown_marker,
-    write_last_broker_epoch,
+    CLEAN_SHUTDOWN_FILE, FAILED_FILE, INCOMPLETE_MARKS_FILE, mark_metadata_replaced, parse_clean_shutdown_marker,
+    print_clean_shutdown_marker, write_last_broker_epoch,
 };
 pub use removal::Removal;
 pub use survey::Survey;

@@ -4,7 +4,8 @@ use vltava_types::{BrokerId, DirectoryId};
 
 use super::Release;
 
-const RESTART: &str = "Start the cluster, wait until `vltava doctor` finds no problem, and stop every node with SIGTERM";
+const RESTART: &str =
+    "Start the cluster, wait until `vltava doctor` finds no problem, and stop every node with SIGTERM";
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]

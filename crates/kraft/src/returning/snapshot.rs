@@ -84,7 +84,8 @@ impl Snapshot<'_> {
         for (id, acl) in (1_u128 << 64..).zip(image.acls.iter()) {
             let record = Writer::of(18, 0).uuid(Uuid(id.to_be_bytes()));
             let record = record.i8(acl.resource_type.code()).text(&acl.resource_name).i8(acl.pattern_type.code());
-            records.push(record.text(&acl.principal).text(&acl.host).i8(acl.operation.code()).i8(acl.permission.code()));
+            records
+                .push(record.text(&acl.principal).text(&acl.host).i8(acl.operation.code()).i8(acl.permission.code()));
         }
         for user in image.scram_credentials.users() {
             for (mechanism, it) in image.scram_credentials.of_user(user) {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use vltava_acl::AclBinding;
-use vltava_metadata::controller::{Controller, ControllerConfig};
 use vltava_metadata::ElectionState;
+use vltava_metadata::controller::{Controller, ControllerConfig};
 use vltava_metadata::quotas::{EntityName, IpQuota, QuotaEntity, QuotaKey, QuotaValue};
 use vltava_metadata::scram::{ScramCredential, ScramMechanism};
 use vltava_metadata::{BrokerRegistration, ClusterImage, Endpoint, MetadataRecord, PartitionRecord};
@@ -51,7 +51,10 @@ impl Cluster {
             let epochs = EpochCache::from_entries([EpochEntry { epoch: LeaderEpoch(epoch), start_offset: Offset(0) }]);
             let log = Log { directory_id, end_offset: Offset(end_offset), epochs, ..Log::default() };
             let (directory_ids, clean_epoch) = (vec![directory_id], Some(broker_epoch));
-            nodes.insert(broker_id, Node { directory_ids, clean_epoch, logs: [(ORDERS, log)].into(), ..Node::default() });
+            nodes.insert(
+                broker_id,
+                Node { directory_ids, clean_epoch, logs: [(ORDERS, log)].into(), ..Node::default() },
+            );
         }
         image.replay(&MetadataRecord::Topic { topic_id: ORDERS.topic_id, name: "orders".to_owned() });
         image.replay(&MetadataRecord::Partition(PartitionRecord {

@@ -105,7 +105,11 @@ impl Founder<'_> {
         for (node_id, answer) in self.ask_all(|_| Step::Describe(Describe {})).await? {
             let description = answer.description.with_context(|| format!("node {node_id} has not described itself"))?;
             if description.release != self.release.to_string() {
-                findings.refuse(Refusal::OtherRelease { node_id, own: self.release, other: description.release.clone() });
+                findings.refuse(Refusal::OtherRelease {
+                    node_id,
+                    own: self.release,
+                    other: description.release.clone(),
+                });
             }
             description.refusals.iter().for_each(|it| findings.refuse(format_args!("on node {node_id}, {it}")));
             nodes.insert(node_id, wire::read_description(description)?);

@@ -107,7 +107,8 @@ impl Participant {
     fn describe(&self, state: &mut State) -> anyhow::Result<Description> {
         state.directories.undo()?;
         state.findings = Findings::default();
-        let (node, logs) = describe(&state.directories, &self.metadata, self.release, &self.security, &mut state.findings)?;
+        let (node, logs) =
+            describe(&state.directories, &self.metadata, self.release, &self.security, &mut state.findings)?;
         state.described = Some(logs);
         if self.metadata.is_damaged {
             state.findings.refuse(Refusal::MetadataLog(state.directories.config().node_id));
@@ -117,7 +118,12 @@ impl Participant {
         Ok(description)
     }
 
-    fn convert(&self, directories: &mut Directories, logs: &OffsetsLogs, conversion: &Conversion) -> anyhow::Result<()> {
+    fn convert(
+        &self,
+        directories: &mut Directories,
+        logs: &OffsetsLogs,
+        conversion: &Conversion,
+    ) -> anyhow::Result<()> {
         info!("converting this node's directories");
         let appends = conversion.appends.iter().map(wire::read_append).collect::<anyhow::Result<Vec<_>>>()?;
         let mut files = vec![];
@@ -205,7 +211,8 @@ pub(super) fn describe(
     node.clean_epoch = if let [epoch] = clean_epochs[..] { epoch } else { None };
     node.introduction = introduction::introduce(config, security, &metadata.image)?;
     let nodes = [(config.node_id, node.introduction.clone())].into();
-    let cluster = settings::Cluster { image: &metadata.image, release, voters: &metadata.voters, nodes: &nodes, secret: "" };
+    let cluster =
+        settings::Cluster { image: &metadata.image, release, voters: &metadata.voters, nodes: &nodes, secret: "" };
     introduction::properties(config, &cluster, findings)?;
     Ok((node, offsets_logs))
 }

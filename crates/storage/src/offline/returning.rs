@@ -65,7 +65,9 @@ impl ReturningDirectory {
 
     /// Whether Kafka's metadata log has a record, or has replaced ours. A broker opens no log before that.
     pub fn has_kafka_started(&self) -> Result<bool, StorageError> {
-        if self.stage != Some(ReturnStage::Returned) || !self.manifest()?.iter().any(|it| it == METADATA_TOPIC_DIRECTORY) {
+        if self.stage != Some(ReturnStage::Returned)
+            || !self.manifest()?.iter().any(|it| it == METADATA_TOPIC_DIRECTORY)
+        {
             return Ok(false);
         }
         let files = list(&self.path.join(METADATA_TOPIC_DIRECTORY))?;
