@@ -26,6 +26,7 @@ def test_lint():
     ({"scaling": {"hooks": "no"}}, "/scaling/hooks"),
     ({"rack": {"nodeLabel": "$(NODE_NAME)"}}, "/rack/nodeLabel"),
     ({"rack": {"fromNode": True}, "config": {"broker.rack": "a"}}, "broker.rack is set by the chart"),
+    ({"rack": {"followerFetching": True}}, "needs rack.fromNode"),
     ({"storage": {"size": "20 GB"}}, "/storage/size"),
     ({"image": {"tag": "a\nb: c"}}, "/image/tag"),
     ({"tls": {"secretName": "a: b"}}, "/tls/secretName"),
@@ -161,6 +162,15 @@ def test_only_the_init_container_may_read_nodes():
     [token] = [volume["name"] for volume in spec["volumes"] if "projected" in volume]
     assert token in [mount["name"] for mount in spec["initContainers"][0]["volumeMounts"]]
     assert token not in [mount["name"] for mount in spec["containers"][0]["volumeMounts"]]
+
+
+def test_follower_fetching_sets_the_selector():
+    def settings(**rack):
+        resources = render({"rack": {"fromNode": True, **rack}})
+        return set(resources["ConfigMap/vltava"]["data"]["server.properties"].splitlines())
+
+    assert settings(followerFetching=True) - settings() == {
+        "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector"}
 
 
 def test_the_rack_uses_an_existing_account_or_role():

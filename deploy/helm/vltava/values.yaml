@@ -40,6 +40,8 @@ rack:
   nodeLabel: topology.kubernetes.io/zone
   # Creates the ClusterRole that allows `get` on nodes, and binds it to the brokers' ServiceAccount.
   createRole: true
+  # Consumers that set client.rack read from a replica in their own zone. Needs fromNode.
+  followerFetching: false
 
 # An upgrade that would stop a running broker while another is unready is refused, unless it creates this revision of the release.
 allowUnreadyAtRevision: 0

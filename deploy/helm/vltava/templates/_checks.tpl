@@ -7,6 +7,9 @@
 {{- if lt (int .Values.replicas) (int .Values.voters) }}
 {{- fail (printf "replicas (%d) must be at least voters (%d), because the first pods are the metadata quorum; for a single broker, install with voters=1" (int .Values.replicas) (int .Values.voters)) }}
 {{- end }}
+{{- if and (.Values.rack).followerFetching (not (.Values.rack).fromNode) }}
+{{- fail "rack.followerFetching needs rack.fromNode" }}
+{{- end }}
 {{- if and .Values.tls.combinedKey (not .Values.tls.secretName) }}
 {{- fail "tls.combinedKey needs tls.secretName" }}
 {{- end }}

@@ -22,6 +22,9 @@ vltava.http.listener: 0.0.0.0:9644
 {{- if (.Values.rack).fromNode }}
 broker.rack: ${directory:/etc/vltava/rack:rack}
 {{- end }}
+{{- if (.Values.rack).followerFetching }}
+replica.selector.class: org.apache.kafka.common.replica.RackAwareReplicaSelector
+{{- end }}
 vltava.console.enable: {{ .Values.console.enabled }}
 {{- if .Values.console.enabled }}
 {{- $service := printf "%s-console.%s" $name .Release.Namespace }}
