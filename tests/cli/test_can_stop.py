@@ -1,7 +1,7 @@
 """`vltava brokers can-stop` names what a stop would harm, and the doctor and `brokers maintenance` agree."""
 
 import pytest
-from harness.processes import REPLICATED, Cluster, running, wait_for
+from harness.processes import LOOPBACK, REPLICATED, Cluster, running, wait_for
 from harness.secure import SecureCluster
 
 from shell import Shell
@@ -33,6 +33,30 @@ def test_topics_and_the_quorum(tmp_path):
         wait_for("a no", lambda: shell.run("brokers can-stop 2", code=None).returncode == 3)
         wait_for("both harms", lambda: harms(shell, 2) == both)
         assert shell.run("brokers can-stop 3").stdout.startswith("Yes")
+
+
+def test_racks_include_their_controllers(tmp_path):
+    cluster = Cluster(tmp_path, separate_controller=True, racks=["a", "b", "c"], homes=[LOOPBACK] * 6, **REPLICATED)
+    for controller, rack in zip(cluster.controllers, "aab", strict=True):
+        controller.settings["broker.rack"] = rack
+    with running(cluster):
+        shell = Shell(cluster.bootstrap)
+        shell.create("pair", "1:2")
+        cluster.wait_in_sync("pair")
+        wait_for("a yes", lambda: shell.run("brokers can-stop --rack c", code=None).returncode == 0)
+        quorum, pair = ("quorum-lost", None, None), ("refuses-writes", "pair", [0])
+        wait_for("all voters", lambda: harms(shell, "--rack b") == [pair])
+        assert harms(shell, "--rack a") == harms(shell, "--rack b 100") == [quorum, pair]
+        assert harms(shell, "--rack a --rack b") == [quorum, ("offline", "pair", [0])]
+        assert 'in the rack "d"' in shell.run("brokers can-stop --rack d", code=1).stderr
+        shell.run("brokers can-stop", code=2)
+
+        findings = shell.rows("doctor", code=None)
+        assert [(row["severity"], row["problem"]) for row in findings if "the loss of" in row["problem"]] == [
+            ("warning", "the loss of rack a would stop the metadata quorum: it has 2 of 3 voters (100, 101)"),
+            ("note", "the loss of rack a would stop acks=all writes to pair"),
+            ("note", "the loss of rack b would stop acks=all writes to pair"),
+        ]
 
 
 @pytest.mark.long

@@ -8,6 +8,8 @@ pub struct Setup {
     pub max_open_files: u64,
     /// A controller applies its own to new topics, and describes no configs.
     pub default_replication_factor: i16,
+    /// `broker.rack`. A node without the broker role does not register it.
+    pub rack: Option<String>,
     pub listeners: Vec<Listener>,
     pub has_authorizer: bool,
     /// `allow.everyone.if.no.acl.found`.

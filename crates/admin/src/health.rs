@@ -13,7 +13,7 @@ mod production;
 mod stopping;
 mod verdict;
 
-pub use collection::{MAX_TRANSACTION_AGE_SECONDS, Target, check_stop, collect};
+pub use collection::{MAX_TRANSACTION_AGE_SECONDS, Target, check_stop, check_stop_with_racks, collect};
 pub use diagnosis::defaults::findings as notes_on_defaults;
 pub use facts::{Check, Facts};
 pub use finding::{Finding, Severity};

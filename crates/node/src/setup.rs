@@ -17,6 +17,7 @@ pub(super) fn describe(view: &NodeView) -> Setup {
     Setup {
         max_open_files: fs::max_open_files() as u64,
         default_replication_factor: config.topics.default_replication_factor,
+        rack: config.rack.clone(),
         listeners: listeners(config),
         has_authorizer: values.text("authorizer.class.name").is_some_and(|name| !name.is_empty()),
         allows_everyone: values.boolean("allow.everyone.if.no.acl.found"),

@@ -28,7 +28,7 @@ use crate::moves::throttles::{DIRECTORY_RATE, FOLLOWER_RATE, FOLLOWER_REPLICAS, 
 use crate::retention::Retention;
 use crate::tiering::{Status, TIERED_STORAGE};
 
-pub use stopping::check_stop;
+pub use stopping::{check_stop, check_stop_with_racks};
 
 const DESCRIBE_CLUSTER: &str = "Describe on the cluster";
 const DESCRIBE_CLUSTER_CONFIGS: &str = "DescribeConfigs on the cluster";

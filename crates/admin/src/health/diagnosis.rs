@@ -7,6 +7,7 @@ mod groups;
 mod maintenance;
 mod nodes;
 mod partitions;
+mod racks;
 mod rebalances;
 mod redundancy;
 pub(super) mod reports;
@@ -42,6 +43,7 @@ pub fn diagnose(facts: &Facts) -> Vec<Finding> {
         redundancy::single_copies,
         redundancy::no_spare_replica,
         redundancy::racks,
+        racks::losses,
         defaults::findings,
         schemas::topic,
         partitions::transactions,

@@ -257,6 +257,26 @@ impl Facts {
         self.brokers.get(&id).is_some_and(|broker| broker.is_cut_off)
     }
 
+    /// Of a broker, or of a voter that has reported it.
+    pub fn rack(&self, id: i32) -> Option<&str> {
+        if let Some(broker) = self.brokers.get(&id) {
+            return broker.rack.as_deref();
+        }
+        let controller = self.controllers.iter().find(|node| node.report.node_id == id)?;
+        controller.report.setup.as_ref()?.rack.as_deref()
+    }
+
+    /// The brokers and the voters of each rack.
+    pub fn racks(&self) -> BTreeMap<&str, BTreeSet<i32>> {
+        let mut racks: BTreeMap<&str, BTreeSet<i32>> = BTreeMap::new();
+        for id in self.brokers.keys().copied().chain(self.controllers.iter().map(|node| node.report.node_id)) {
+            if let Some(rack) = self.rack(id) {
+                racks.entry(rack).or_default().insert(id);
+            }
+        }
+        racks
+    }
+
     /// Fenced, or not registered although the brokers are known.
     pub fn is_down(&self, id: i32) -> bool {
         self.brokers.get(&id).map_or(!self.brokers.is_empty(), |broker| broker.is_fenced)

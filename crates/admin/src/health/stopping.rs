@@ -35,6 +35,8 @@ pub enum StopError {
     QuorumLost,
     #[error("the cluster has no broker or voter with the id {}", some_of(.0))]
     UnknownNodes(Vec<i32>),
+    #[error("no node is known in the rack {0:?}; `vltava brokers` lists the racks")]
+    UnknownRack(String),
 }
 
 impl StopImpact {
@@ -55,7 +57,8 @@ impl StopImpact {
             harms.extend(quorum_harm(voters, nodes, facts));
         }
         let mut affected: BTreeMap<(Effect, &String), Vec<i32>> = BTreeMap::new();
-        for ((topic, index), state) in &facts.partitions {
+        let hosted = facts.partitions.iter().filter(|(_, state)| state.replicas.iter().any(|id| nodes.contains(id)));
+        for ((topic, index), state) in hosted {
             if let Some(effect) = Effect::of(topic, state, nodes, facts) {
                 affected.entry((effect, topic)).or_default().push(*index);
             }
@@ -64,6 +67,26 @@ impl StopImpact {
         harms.extend(topics.map(|((effect, name), partitions)| Harm::Topic { name: name.clone(), effect, partitions }));
         Ok(Self { harms, gaps: gaps(facts) })
     }
+}
+
+/// The nodes in these racks. A running node whose rack is unknown may be among them, so it becomes a gap.
+pub(super) fn nodes_in_racks(facts: &mut Facts, racks: &[String]) -> Result<BTreeSet<i32>, StopError> {
+    let (known, mut nodes) = (facts.racks(), BTreeSet::new());
+    let voters = if let Quorum::Available(voters) = &facts.quorum { voters.as_slice() } else { &[] };
+    let voters = voters.iter().filter(|voter| !voter.is_down).map(|voter| voter.id);
+    let running = facts.brokers.keys().copied().filter(|id| !facts.is_down(*id)).chain(voters);
+    let unplaced = BTreeSet::from_iter(running.filter(|id| facts.rack(*id).is_none()));
+    for rack in racks {
+        match known.get(rack.as_str()) {
+            Some(members) => nodes.extend(members),
+            None if facts.brokers.is_empty() => {}
+            None => return Err(StopError::UnknownRack(rack.clone())),
+        }
+    }
+    for id in unplaced {
+        facts.add_gap(Check::Brokers, format!("node {id}"), Cause::Failed("no broker.rack is known".to_owned()));
+    }
+    Ok(nodes)
 }
 
 impl Harm {
@@ -224,6 +247,17 @@ mod tests {
         let Quorum::Available(voters) = &mut facts.quorum else { unreachable!() };
         voters[2].is_down = true;
         assert_eq!([100, 102, 1].map(|id| answer(&facts, &[id])), [lost, "", ""]);
+    }
+
+    #[test]
+    fn a_rack_stands_for_its_nodes_and_a_node_without_one_is_a_gap() {
+        let mut facts = cluster(&[1, 2, 100]);
+        for (broker, rack) in facts.brokers.values_mut().zip(["a", "b", "a"]) {
+            broker.rack = Some(rack.to_owned());
+        }
+        assert_eq!(nodes_in_racks(&mut facts, &["c".to_owned()]), Err(StopError::UnknownRack("c".to_owned())));
+        assert_eq!(nodes_in_racks(&mut facts, &["a".to_owned()]), Ok([1, 3].into()));
+        assert_eq!(answer(&facts, &[1, 3]), "cannot check node 100, node 4: no broker.rack is known\n");
     }
 
     #[test]

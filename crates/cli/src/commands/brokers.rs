@@ -32,7 +32,7 @@ enum BrokersCommand {
     Drain(DrainArguments),
     /// Spread bytes, replicas and leaders evenly over the live brokers, and wait until that is done. Run it again to resume.
     Rebalance(RebalanceArguments),
-    /// Say which topics and whether the quorum would suffer if nodes stopped now. Changes nothing.
+    /// Say which topics and whether the quorum would suffer if nodes or a rack stopped now. Changes nothing.
     CanStop(can_stop::Arguments),
     /// Move the leaderships off brokers, and keep their replicas in place however long they are down.
     Maintenance(StateArguments),

@@ -5,7 +5,7 @@ use std::io;
 
 use clap::Args;
 use serde_json::json;
-use vltava_admin::health::{Harm, StopError, StopImpact, check_stop};
+use vltava_admin::health::{Harm, StopError, StopImpact, check_stop_with_racks};
 use vltava_client::Admin;
 
 use super::Common;
@@ -25,17 +25,20 @@ pub struct Arguments {
     #[command(flatten)]
     common: Common,
     /// The ids of the brokers or controllers that would be down together.
-    #[arg(required = true)]
+    #[arg(required_unless_present = "racks")]
     nodes: Vec<i32>,
+    /// All nodes with this broker.rack would be down too. Can be repeated.
+    #[arg(long = "rack", value_name = "RACK")]
+    racks: Vec<String>,
 }
 
 /// Returns the exit code.
-pub async fn run(Arguments { common, nodes }: Arguments, console: &mut Console<'_>) -> anyhow::Result<u8> {
+pub async fn run(Arguments { common, nodes, racks }: Arguments, console: &mut Console<'_>) -> anyhow::Result<u8> {
     let mut admin = common.admin(console).await?;
     if common.has_reported_lost_quorum() {
         return Err(StopError::QuorumLost.into());
     }
-    let impact = check(&mut admin, &nodes, &common).await?;
+    let impact = check(&mut admin, &nodes, &racks, &common).await?;
     let (code, verdict) = match (&impact.harms[..], &impact.gaps[..]) {
         ([], []) => (0, "Yes: no topic would suffer, and the quorum keeps its majority."),
         ([], _) => (NOT_CHECKED, "Unknown: not everything could be checked."),
@@ -56,7 +59,7 @@ pub async fn run(Arguments { common, nodes }: Arguments, console: &mut Console<'
 /// Prints the answer as warnings, for a command that prepares a stop.
 pub async fn announce(admin: &mut Admin, nodes: &[i32], common: &Common, console: &mut Console<'_>) -> io::Result<()> {
     admin.restart_time_limit();
-    let lines = match check(admin, nodes, common).await {
+    let lines = match check(admin, nodes, &[], common).await {
         Ok(StopImpact { harms, gaps }) => {
             harms.iter().map(|harm| format!("after a stop, {harm}")).chain(gaps).collect()
         }
@@ -65,8 +68,9 @@ pub async fn announce(admin: &mut Admin, nodes: &[i32], common: &Common, console
     warn(&lines, console)
 }
 
-async fn check(admin: &mut Admin, nodes: &[i32], common: &Common) -> Result<StopImpact, StopError> {
-    Box::pin(check_stop(admin, &BTreeSet::from_iter(nodes.iter().copied()), common.quorum_wait())).await
+async fn check(admin: &mut Admin, nodes: &[i32], racks: &[String], common: &Common) -> Result<StopImpact, StopError> {
+    let nodes = BTreeSet::from_iter(nodes.iter().copied());
+    Box::pin(check_stop_with_racks(admin, &nodes, racks, common.quorum_wait())).await
 }
 
 fn warn(lines: &[String], console: &mut Console<'_>) -> io::Result<()> {

@@ -44,7 +44,7 @@ pub async fn can_stop(User { cluster, .. }: User, Query(Broker { id }): Query<Br
     let impact = Box::pin(check_stop(&mut cluster.admin().await?, &[id].into(), READ_TIMEOUT)).await;
     let impact = impact.map_err(|error| match error {
         StopError::QuorumLost => Error::unavailable(error.to_string()),
-        StopError::UnknownNodes(_) => Error::new(StatusCode::NOT_FOUND, error.to_string()),
+        StopError::UnknownNodes(_) | StopError::UnknownRack(_) => Error::new(StatusCode::NOT_FOUND, error.to_string()),
     })?;
     Ok(Json(json!({ "harms": Vec::from_iter(impact.harms.iter().map(Harm::to_string)), "gaps": impact.gaps })))
 }

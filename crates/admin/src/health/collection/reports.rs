@@ -64,11 +64,7 @@ impl Collector {
             let limit = if *expected == Expected::Fenced { limit.min(FENCED_TIMEOUT) } else { limit };
             timeout(limit, ask_broker(address, target))
         }));
-        let relayed =
-            Vec::from_iter(self.controllers.iter().map(|id| timeout(limit, ask_voter(self.admin.fork(), *id))));
-        let (direct, relayed) = join(join_all(direct), join_all(relayed)).await;
-
-        let mut answers = Answers::default();
+        let (direct, mut answers) = join(join_all(direct), self.ask_controllers()).await;
         for ((address, expected), result) in self.addresses.into_iter().zip(direct) {
             let subject = if let Expected::Live(id) = expected { format!("broker {id}") } else { address.clone() };
             match (result, expected) {
@@ -84,11 +80,21 @@ impl Collector {
                 _ => {}
             }
         }
-        for (id, answer) in self.controllers.into_iter().zip(relayed) {
-            let report = answers.accept(format!("voter {id}"), answer.unwrap_or(Err(Cause::TimedOut)));
-            answers.controllers.extend(report);
-        }
         answers
+    }
+
+    /// Asks only the running voters that are not brokers.
+    pub fn ask_controllers(&self) -> impl Future<Output = Answers> + use<> {
+        let (ids, limit) = (self.controllers.clone(), self.admin.time_left() / 2);
+        let relayed = join_all(Vec::from_iter(ids.iter().map(|id| timeout(limit, ask_voter(self.admin.fork(), *id)))));
+        async move {
+            let mut answers = Answers::default();
+            for (id, answer) in ids.into_iter().zip(relayed.await) {
+                let report = answers.accept(format!("voter {id}"), answer.unwrap_or(Err(Cause::TimedOut)));
+                answers.controllers.extend(report);
+            }
+            answers
+        }
     }
 }
 

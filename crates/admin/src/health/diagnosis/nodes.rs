@@ -27,7 +27,7 @@ const BATCH_BYTES: i64 = 1_048_588;
 /// Shrinking a topic is advised only if it has this many bytes, or 1 % of the disk, beyond what writes need to resume.
 const WORTHWHILE_BYTES: i64 = 64 << 20;
 
-const ADD_VOTER: [&str; 4] = ["kafka-metadata-quorum", "--command-config", "server.properties", "add-controller"];
+pub const ADD_VOTER: [&str; 4] = ["kafka-metadata-quorum", "--command-config", "server.properties", "add-controller"];
 const NEW_VOTER: &str = "with the controller role and a controller listener";
 
 pub fn quorum(facts: &Facts) -> Vec<Finding> {
@@ -65,11 +65,12 @@ pub fn quorum(facts: &Facts) -> Vec<Finding> {
     // On one machine, no number of voters outlasts its failure.
     let is_local = |broker: &Broker| HostPort::parse(&broker.address).is_some_and(|address| address.is_loopback());
     let severity = if facts.brokers.values().all(is_local) { Severity::Note } else { Severity::Warning };
-    findings.extend(voter_count(voters, facts.brokers.len()).map(|finding| Finding { severity, ..finding }));
+    findings.extend(voter_count(voters, facts).map(|finding| Finding { severity, ..finding }));
     findings
 }
 
-fn voter_count(voters: &[Voter], brokers: usize) -> Option<Finding> {
+fn voter_count(voters: &[Voter], facts: &Facts) -> Option<Finding> {
+    let brokers = facts.brokers.len();
     match voters {
         [only] if brokers > 1 => {
             let problem =
@@ -83,7 +84,8 @@ fn voter_count(voters: &[Voter], brokers: usize) -> Option<Finding> {
             Some(Finding::warning(Check::Quorum, problem, fix).with_command(ADD_VOTER))
         }
         _ if voters.len().is_multiple_of(2) => {
-            let surplus = voters.iter().max_by_key(|voter| (voter.is_down, !voter.is_leader, voter.id))?;
+            let in_rack = |id: i32| voters.iter().filter(|other| facts.rack(other.id) == facts.rack(id)).count();
+            let surplus = voters.iter().max_by_key(|it| (it.is_down, in_rack(it.id), !it.is_leader, it.id))?;
             let count = voters.len();
             let problem = format!("the quorum has {count} voters, which tolerate no more failures than {}", count - 1);
             let fix = format!("Add a voter, or remove one. Node {} then keeps running without a vote:", surplus.id);

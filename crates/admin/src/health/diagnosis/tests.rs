@@ -657,3 +657,52 @@ fn replicas_share_a_rack_only_if_no_other_can_take_one() {
     assert!(!is_reported([a, a, a], &[1, 2], "active"));
     assert!(!is_reported([a, a, None], &[1, 2], "active"));
 }
+
+/// Gives the brokers from 1 upwards one of these racks each. A hyphen is no rack.
+fn place(facts: &mut Facts, racks: &str) {
+    let template = broker(facts, 1).clone();
+    for (id, rack) in (1..).zip(racks.chars()) {
+        facts.brokers.insert(id, Broker { rack: (rack != '-').then(|| rack.to_string()), ..template.clone() });
+    }
+}
+
+#[test]
+fn the_loss_of_a_rack_is_no_finding_without_racks_or_with_a_safe_spread() {
+    for racks in ["---", "aaa", "aa-", "abc", "abcabc"] {
+        check(|facts| place(facts, racks), expect![""]);
+    }
+}
+
+#[test]
+fn what_the_loss_of_each_rack_would_stop() {
+    check(
+        |facts| place(facts, "aab"),
+        expect![[r#"
+        note quorum: the loss of rack a would stop the metadata quorum: it has 2 of 3 voters (1, 2)
+        note partitions: the loss of rack a would stop acks=all writes to t
+          $ brokers can-stop --rack=a
+    "#]],
+    );
+    let three_racks = |facts: &mut Facts| {
+        place(facts, "aabc");
+        (partition(facts).replicas, partition(facts).isr) = (vec![1, 3, 4], vec![1, 3, 4]);
+    };
+    check(
+        three_racks,
+        expect![[r#"
+        warning quorum: the loss of rack a would stop the metadata quorum: it has 2 of 3 voters (1, 2)
+          $ kafka-metadata-quorum --command-config server.properties add-controller
+    "#]],
+    );
+    check(
+        |facts| {
+            three_racks(facts);
+            facts.quorum = Quorum::Available(voters(4));
+        },
+        expect![[r#"
+        warning quorum: the quorum has 4 voters, which tolerate no more failures than 3
+          $ kafka-metadata-quorum remove-controller --controller-id 2 --controller-directory-id=d2
+        note quorum: the loss of rack a would stop the metadata quorum: it has 2 of 4 voters (1, 2)
+    "#]],
+    );
+}
