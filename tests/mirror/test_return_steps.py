@@ -83,6 +83,7 @@ def test_a_dry_run_changes_nothing_and_an_undo_restores_everything(new_cluster, 
     history.go_on(vltava)
 
 
+@pytest.mark.long
 def test_the_nodes_name_whom_they_wait_for_and_must_agree_on_the_release(start):
     vltava = filled(start(brokers=2, separate_controller=True))
     vltava.stop()
@@ -140,6 +141,7 @@ def test_a_missing_log_directory_and_an_unknown_subdirectory_are_refused(new_clu
     convert(vltava)
 
 
+@pytest.mark.long
 def test_an_unpromoted_mirror_is_refused(start):
     source, vltava = filled(start()), start()
     follow(source, vltava)
@@ -295,12 +297,12 @@ class Stopped:
         """For each change of a file, the options with which strace kills the command before it."""
         code, others = self.run(victim, options, "--seccomp-bpf", f"-etrace={FILE_CALLS}")
         assert code == 0 and [it.finish() for it in others]
-        # strace counts each thread's calls that name the path in any argument.
+        # strace counts each thread's calls that name the path. Of `rename`, it compares only the first argument.
         counts, steps = Counter(), {}
         for thread, call, arguments in re.findall(r"^(\d+) +(\w+)\((.*)", (self.backup / "trace").read_text(), re.M):
             paths = re.findall(r'(?:\d<|")(/[^">]*)', arguments)
             if paths and any(Path(paths[0]).is_relative_to(directory) for directory in directories(victim)):
-                counts.update((thread, call, path) for path in set(paths))
+                counts.update((thread, call, path) for path in set(paths[:1] if call == "rename" else paths))
                 # Any thread may sync a file, so only the first sync has a certain count.
                 steps[call, paths[0], 1 if "sync" in call else counts[thread, call, paths[0]]] = None
         return [(f"-P{path}", f"-etrace={call}", f"-einject={call}:signal=KILL:when={n}") for call, path, n in steps]
