@@ -12,7 +12,7 @@ from compare import errors
 from harness.processes import wait_for
 from harness.startup import command
 from share_group import DEAD_LETTER_TOPIC, ShareGroup, connect, place_topic, require
-from shares import ACCEPT, REJECT, RELEASE, RENEW, acquired
+from shares import ACCEPT, RECORD_LIMIT, REJECT, RELEASE, RENEW, acquired
 
 BACKOFF, MAX_BACKOFF = "vltava.share.redelivery.backoff.ms", "vltava.share.redelivery.backoff.max.ms"
 LOCK_DURATION = "share.record.lock.duration.ms"
@@ -293,6 +293,19 @@ def test_a_fetch_quota_throttles_and_costs_no_delivery(group):
     throttled = member.fetch()
     assert throttled["ThrottleTimeMs"] > 0 and not acquired(throttled)
     assert acquired(group.member().fetch(ClientId="unlimited", MaxWaitMs=30_000)) == {1: 1}
+
+
+def test_members_that_wait_together_do_not_all_spend_the_same_credit(group):
+    entity = [{"EntityType": "client-id", "EntityName": group.name}]
+    quota = {"Entity": entity, "Ops": [{"Key": "consumer_byte_rate", "Value": 500}]}
+    require(group.cluster, "AlterClientQuotas", 1, Entries=[quota])
+    members = [group.member() for _ in range(3)]
+    assert all(member.finds_nothing() for member in members)
+    waiting = [member.begin_fetch(ClientId=group.name, ShareAcquireMode=RECORD_LIMIT) for member in members]
+    group.produce(*[bytes(20_000)] * 3)
+    responses = [receive() for receive in waiting]
+    outcomes = sorted((len(acquired(response)), response["ThrottleTimeMs"] > 0) for response in responses)
+    assert outcomes == [(0, True), (0, True), (1, False)]
 
 
 def test_metrics_account_for_every_record(make_cluster):

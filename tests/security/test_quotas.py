@@ -1,8 +1,10 @@
 """Quotas delay clients and lose nothing. Times are checked from below only, so a slow machine cannot fail a test."""
 
+import gzip
 import itertools
 import struct
 import time
+from contextlib import ExitStack
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
@@ -28,9 +30,17 @@ class NamedConnection(wire.Connection):
         return reader.int32() / 1000
 
     def fetch(self, topic, session=(0, -1)):
-        """Fetches from offset 0. Returns the throttle time in seconds, the session id and the response's size."""
-        body = struct.pack(">iiiibiii", -1, 0, 0, 1 << 20, 0, *session, 1) + wire.string(topic)
-        reader = self.call(FETCH, 7, body + struct.pack(">iiqqii", 1, 0, 0, -1, 1 << 20, 0))
+        self.begin_fetch(topic, session)
+        return self.end_fetch()
+
+    def begin_fetch(self, topic, session=(0, -1), wait_ms=0):
+        """Fetches from offset 0."""
+        body = struct.pack(">iiiibiii", -1, wait_ms, 1, 1 << 20, 0, *session, 1) + wire.string(topic)
+        self.send(FETCH, 7, body + struct.pack(">iiqqii", 1, 0, 0, -1, 1 << 20, 0))
+
+    def end_fetch(self):
+        """Returns the throttle time in seconds, the session id and the response's size."""
+        reader = self.receive()
         throttle, error, session_id = reader.int32(), reader.int16(), reader.int32()
         assert error == 0
         return throttle / 1000, session_id, len(reader.data)
@@ -119,6 +129,42 @@ def test_a_throttled_fetch_has_no_records_and_keeps_its_session(broker, topic, l
     with NamedConnection(broker, "reader") as unlimited:
         throttle, same_session, size = unlimited.fetch(topic, (session, 2))
         assert (throttle, same_session, size > 50_000) == (0, session, True)
+
+
+def test_consumers_that_wait_together_do_not_all_spend_the_same_credit(broker, topic, limit):
+    limit({"client-id": "crowd"}, "consumer_byte_rate", 500)
+    with ExitStack() as stack, NamedConnection(broker, "writer") as writer:
+        crowd = [stack.enter_context(NamedConnection(broker, "crowd")) for _ in range(12)]
+        for consumer in crowd:
+            consumer.metadata()
+            consumer.begin_fetch(topic, wait_ms=50_000)
+        writer.produce(topic, 50_000)
+        responses = [consumer.end_fetch() for consumer in crowd]
+    outcomes = sorted((size > 50_000, 50 < throttle < 110) for throttle, _, size in responses)
+    assert outcomes == [(False, True)] * 11 + [(True, False)]
+
+
+@pytest.mark.long
+def test_a_consumer_whose_throttled_fetches_exceed_its_request_quota_still_gets_records(broker, topic, limit):
+    with NamedConnection(broker, "writer") as writer:
+        writer.produce(topic, 1000)
+    limit({"client-id": "starved"}, "request_percentage", 0.00001)
+    with NamedConnection(broker, "starved") as limited:
+        limited.metadata()
+        assert [limited.fetch(topic)[2] > 1000 for _ in range(6)] == [False] * 4 + [True, False]
+
+
+def test_the_request_quota_counts_decompression_on_another_thread(broker, topic, limit):
+    size = 128 << 20
+    head = b"\0\0\0" + wire.varint(-1) + wire.varint(size)
+    members = [gzip.compress(part) for part in (wire.varint(len(head) + size + 1) + head, bytes(1 << 20), b"\0")]
+    after_crc = wire.record_batch([b""], attributes=1)[21:61] + members[0] + members[1] * (size >> 20) + members[2]
+    batch = struct.pack(">qiibI", 0, 9 + len(after_crc), -1, 2, wire.crc32c(after_crc)) + after_crc
+    # A burst of 5 ms.
+    limit({"client-id": "dense"}, "request_percentage", 0.5)
+    with NamedConnection(broker, "dense") as limited:
+        assert wire.produce(limited, topic, 0, batch)[0] == "NONE"
+        assert limited.metadata() > 0
 
 
 def test_the_request_quota_delays_any_request_by_one_window_at_most(broker, limit):

@@ -97,6 +97,7 @@ use crate::api::delegation_tokens::{
 pub use crate::compat::Patience;
 use crate::quotas::Meter;
 use crate::shares::sessions::ShareConnection;
+use crate::workarounds::ClientSoftware;
 use request::answer::respond;
 pub use request::answer::{Answer, Piece, Refusal};
 pub(crate) use request::context::Caller;
@@ -247,6 +248,7 @@ pub async fn dispatch(context: &RequestContext<'_>, header: &Header, body: Bytes
         meter: &Meter::default(),
         budget: &budget,
         share_connection: &ShareConnection::default(),
+        software: &ClientSoftware::default(),
     };
     let answer = request::admission::serve(&caller, context, header, body).await?;
     answer.ok_or(FrameError::TooLarge { api, size, limit: budget.limit() }.into())

@@ -194,11 +194,6 @@ impl GroupCoordinators {
         self.shards.partition_of(group_id)
     }
 
-    /// Whether this broker is the group's coordinator by its own metadata.
-    pub(crate) fn has_shard_of(&self, group_id: &str) -> bool {
-        self.shards.shard_of(group_id).is_ok()
-    }
-
     /// Ends a transaction in a partition of `__consumer_offsets`. The shard calls `append`, which writes the marker under
     /// the given leader epoch and returns its offset. Returns once the marker is committed and OffsetFetch shows its effect.
     pub(crate) async fn write_marker(

@@ -25,6 +25,7 @@ mod shards;
 pub mod shares;
 pub mod topic_creation;
 mod transactions;
+mod workarounds;
 
 pub use api::ConnectionInfo;
 pub use groups as coordinator;

@@ -7,11 +7,9 @@
 mod buckets;
 pub(crate) mod connection_rate;
 
-use std::future::poll_fn;
 use std::hash::{BuildHasher as _, RandomState};
-use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -19,6 +17,7 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use tokio::time::Instant;
+use vltava_host::work::WorkTime;
 use vltava_metadata::quotas::{ClientQuotas, IpQuota, QuotaKey};
 use vltava_protocol::versions::ApiKey;
 use vltava_security::Principal;
@@ -26,6 +25,9 @@ use vltava_security::Principal;
 use crate::config::{BrokerConfig, Values};
 use crate::metrics::clients::Tally;
 use buckets::{Account, Buckets};
+
+/// A connection whose fetches were throttled for this many seconds in a row may fetch one second over its quotas.
+const STARVATION_PER_TOLERANCE: u32 = 4;
 
 /// The usage of all clients of one broker.
 pub struct Quotas {
@@ -54,10 +56,28 @@ pub(crate) struct Meter<'a> {
     request: Option<Charged<'a>>,
     mutation: Option<Charged<'a>>,
     delay_ms: AtomicU32,
+    /// What `fetch` has been charged for this request.
+    fetched_bytes: AtomicUsize,
+    /// The sum of the delays of the connection's throttled fetches since its last served one.
+    starved_ms: AtomicU32,
     /// Where the request counts for `vltava clients`.
     tally: Option<&'a Arc<Tally>>,
     /// Whether the response must be shorter than 64 KiB, because the start of its length is sent already.
     pub is_answered_early: bool,
+}
+
+/// What one connection carries from request to request.
+///
+/// `request_percentage` counts the time that a connection's work occupies any thread: reading frames, handlers, their
+/// blocking jobs and coordinator decisions, and writing responses. Time spent waiting is free. Some of that work ends
+/// after its request, and is charged with the next one or when the connection closes.
+pub(crate) struct ConnectionMeter<'a> {
+    quotas: &'a Quotas,
+    /// Enabled only while there is a `request_account`.
+    work: WorkTime,
+    /// The `request_percentage` quota of the latest request.
+    request_account: Option<Account>,
+    starved_ms: u32,
 }
 
 #[derive(Clone, Copy)]
@@ -112,10 +132,51 @@ impl Quotas {
             fetch: charged(QuotaKey::ConsumerByteRate),
             request: charged(QuotaKey::RequestPercentage),
             mutation: may_mutate.then(|| charged(QuotaKey::ControllerMutationRate)).flatten(),
-            delay_ms: AtomicU32::new(0),
-            tally: None,
-            is_answered_early: false,
+            ..Meter::default()
         }
+    }
+}
+
+impl<'a> ConnectionMeter<'a> {
+    pub(crate) fn new(quotas: &'a Quotas) -> Self {
+        Self { quotas, work: WorkTime::default(), request_account: None, starved_ms: 0 }
+    }
+
+    pub(crate) const fn work(&self) -> &WorkTime {
+        &self.work
+    }
+
+    /// Call it before the request's handler runs.
+    pub(crate) fn begin(&mut self, meter: &Meter<'_>) {
+        self.charge_work();
+        self.request_account = meter.request.map(|request| request.account);
+        self.work.set_enabled(meter.request.is_some());
+        meter.starved_ms.store(self.starved_ms, Ordering::Relaxed);
+        if let Some(request) = meter.request {
+            // The response is encoded before this request's time is known, so it reports the delay for earlier ones.
+            // As in Kafka, one request is delayed by one window at most.
+            meter.throttle(request, request.charge(0.0).min(self.quotas.window));
+        }
+    }
+
+    pub(crate) fn end(&mut self, meter: &Meter<'_>) {
+        self.charge_work();
+        self.starved_ms = meter.starved_ms.load(Ordering::Relaxed);
+    }
+
+    /// With delays of one window at most, enough connections can stay over the quota for any length of time. As in
+    /// Kafka, their throttling ends at most `quota.window.num` windows after their excess.
+    fn charge_work(&self) {
+        let Some(account) = self.request_account else { return };
+        let percent_seconds = self.work.take().as_secs_f64() * 100.0;
+        let max_delay = self.quotas.burst.saturating_add(self.quotas.window);
+        self.quotas.buckets.lock().charge_up_to(account, percent_seconds, max_delay, Instant::now());
+    }
+}
+
+impl Drop for ConnectionMeter<'_> {
+    fn drop(&mut self) {
+        self.charge_work();
     }
 }
 
@@ -133,44 +194,65 @@ impl<'a> Meter<'a> {
         self.tally.cloned()
     }
 
-    /// Runs a request's handler, and charges the time that it occupies a thread. Time spent waiting is free.
-    pub(crate) async fn timed<T>(&self, mut handler: Pin<&mut impl Future<Output = T>>) -> T {
-        let Some(request) = self.request else { return handler.await };
-        // The response is encoded before this request's time is known, so it reports the delay for earlier ones.
-        // As in Kafka, one request is delayed by one window at most.
-        self.throttle(request, request.charge(0.0).min(request.quotas.window));
-        let mut busy = Duration::ZERO;
-        let output = poll_fn(|context| {
-            let begun = Instant::now();
-            let polled = handler.as_mut().poll(context);
-            busy += begun.elapsed();
-            polled
-        })
-        .await;
-        request.charge(busy.as_secs_f64() * 100.0);
-        output
-    }
-
     pub(crate) fn on_produce(&self, request_bytes: usize) {
         if let Some(produce) = self.produce {
             self.throttle(produce, produce.charge(request_bytes as f64));
         }
     }
 
-    /// How many bytes of records a Fetch may read, or `None` if it is throttled and must carry none.
+    /// How many bytes of records a fetch may read, or `None` if it is throttled and must carry none. One window's quota
+    /// bounds the overdraft, and lets several consumers share a burst.
     pub(crate) fn fetch_allowance(&self) -> Option<usize> {
-        if let Some(fetch) = self.fetch {
-            self.throttle(fetch, fetch.charge(0.0));
+        let Some(limited) = self.fetch.or(self.request) else { return Some(usize::MAX) };
+        if !self.try_fetch(0) || self.delay() > self.tolerance(limited) {
+            self.on_starved();
+            return None;
         }
-        let one_burst = |fetch: Charged<'_>| (fetch.account.rate * fetch.quotas.burst.as_secs_f64()) as usize;
-        self.delay().is_zero().then(|| self.fetch.map_or(usize::MAX, one_burst))
+        let one_window = |fetch: Charged<'_>| (fetch.account.rate * fetch.quotas.window.as_secs_f64()) as usize;
+        Some(self.fetch.map_or(usize::MAX, one_window))
     }
 
-    /// Any excess throttles the client's next Fetch.
+    /// Charges records that were read, unless other fetches have used up the quota since [`Self::fetch_allowance`].
+    /// The client is then delayed, and must not get the records.
+    pub(crate) fn admit_records(&self, bytes: impl FnOnce() -> usize) -> bool {
+        if self.fetch.is_some() && !self.try_fetch(bytes()) {
+            self.on_starved();
+            return false;
+        }
+        self.starved_ms.store(0, Ordering::Relaxed);
+        true
+    }
+
+    /// Corrects the request's charge to `response_bytes`. Any excess throttles the client's next fetch.
     pub(crate) fn on_fetched(&self, response_bytes: usize) {
         if let Some(fetch) = self.fetch {
-            fetch.charge(response_bytes as f64);
+            let charged = self.fetched_bytes.swap(response_bytes, Ordering::Relaxed);
+            fetch.charge(response_bytes as f64 - charged as f64);
         }
+    }
+
+    /// The check and the charge are one step, so concurrent fetches cannot all spend the same credit.
+    fn try_fetch(&self, bytes: usize) -> bool {
+        let Some(fetch) = self.fetch else { return true };
+        if let Err(delay) = fetch.try_charge(bytes as f64, self.tolerance(fetch)) {
+            self.throttle(fetch, delay);
+            return false;
+        }
+        self.fetched_bytes.fetch_add(bytes, Ordering::Relaxed);
+        true
+    }
+
+    /// How far over a quota a fetch still gets records. It grows while the connection gets none. Otherwise the consumer
+    /// that returns first from each delay would take all of a shared quota, and the cost of a throttled fetch could
+    /// throttle the next one for ever.
+    fn tolerance(&self, charged: Charged<'_>) -> Duration {
+        let starved = Duration::from_millis(self.starved_ms.load(Ordering::Relaxed).into());
+        (starved / STARVATION_PER_TOLERANCE).min(charged.quotas.burst)
+    }
+
+    fn on_starved(&self) {
+        let starved_ms = self.starved_ms.load(Ordering::Relaxed).saturating_add(self.delay_ms.load(Ordering::Relaxed));
+        self.starved_ms.store(starved_ms, Ordering::Relaxed);
     }
 
     pub(crate) const fn limits_mutations(&self) -> bool {
@@ -187,14 +269,14 @@ impl<'a> Meter<'a> {
     /// Charges partitions if the client is within its quota. Otherwise delays the client, and returns `false`.
     pub(crate) fn admit_mutation(&self, partitions: usize) -> bool {
         let Some(mutation) = self.mutation else { return true };
-        let Err(delay) = mutation.try_charge(partitions as f64) else { return true };
+        let Err(delay) = mutation.try_charge(partitions as f64, Duration::ZERO) else { return true };
         self.extend_delay(mutation, delay);
         false
     }
 
     /// As [`Self::admit_mutation`], but without a delay, which would hold up the records of the connection.
     pub(crate) fn admit_automatic_creation(&self, partitions: usize) -> bool {
-        self.mutation.is_none_or(|mutation| mutation.try_charge(partitions as f64).is_ok())
+        self.mutation.is_none_or(|mutation| mutation.try_charge(partitions as f64, Duration::ZERO).is_ok())
     }
 
     /// How long the connection must read no request.
@@ -235,8 +317,8 @@ impl<'a> Charged<'a> {
         self.buckets().lock().charge(self.account, amount, Instant::now())
     }
 
-    fn try_charge(self, amount: f64) -> Result<(), Duration> {
-        self.buckets().lock().try_charge(self.account, amount, Instant::now())
+    fn try_charge(self, amount: f64, tolerance: Duration) -> Result<(), Duration> {
+        self.buckets().lock().try_charge(self.account, amount, tolerance, Instant::now())
     }
 
     fn count(self, delay: Duration) {

@@ -33,3 +33,4 @@ pub mod rate;
 pub mod schedule;
 pub mod task;
 pub mod thread;
+pub mod work;

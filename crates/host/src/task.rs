@@ -9,6 +9,7 @@ pub use tokio::task::JoinHandle;
 
 #[expect(deprecated, reason = "keeps the old name at its old path")]
 pub use crate::compat::vital;
+use crate::work::{WorkTime, count};
 
 /// The maximum latency of a simulated disk, about that of a slow flush on a good SSD.
 #[cfg(vltava_sim)]
@@ -70,7 +71,7 @@ fn abort_process(task: &str, panic: &(dyn std::any::Any + Send)) -> ! {
     std::process::abort()
 }
 
-/// Runs work that may block on a disk on a separate thread.
+/// Runs work that may block on a disk on a separate thread. It counts towards the caller's [`WorkTime`].
 ///
 /// The simulator runs it inline, before or after a random delay. A crash can therefore happen before the work, and
 /// other tasks can run between the work and the delivery of its result.
@@ -79,6 +80,8 @@ where
     T: Send + 'static,
     F: FnOnce() -> T + Send + 'static,
 {
+    let time = WorkTime::current();
+    let work = move || count(time.as_ref(), work);
     // Boxed for the same reason as in `spawn`.
     #[cfg(not(vltava_sim))]
     return match tokio::task::spawn_blocking(Box::new(work) as Box<dyn FnOnce() -> T + Send>).await {

@@ -1,5 +1,6 @@
 """librdkafka fetches an assignment's offsets only once, unless it retries the error or the connection closes."""
 
+import struct
 import time
 from contextlib import closing, suppress
 
@@ -14,12 +15,28 @@ from harness.topics import create_topic, produce
 
 TOPIC, GROUP, COMMITTED = "orders", "billing", 3
 OFFSETS = "__consumer_offsets"
+CLOSED = "closed"
 
 
 def has_offsets(broker):
-    """None if the broker closes the connection."""
     with broker.connect() as connection, suppress(wire.ConnectionClosed):
         return bool(wire.committed_offsets(connection, GROUP))
+
+
+def fetch_error(broker, software):
+    """The error code of a consumer's OffsetFetch. Without a software name, it asks as aiokafka does."""
+    with broker.connect() as connection:
+        try:
+            if software:
+                names = wire.compact_string(software) + wire.compact_string("1.0") + b"\0"
+                connection.send(wire.API_VERSIONS, 3, names, flexible=True)
+                connection.receive()
+            else:
+                wire.api_versions(connection)
+            body = wire.string(GROUP) + struct.pack(">i", 1) + wire.string(TOPIC) + struct.pack(">ii", 1, 0)
+            return int.from_bytes(connection.call(wire.OFFSET_FETCH, 3, body).data[-2:], "big")
+        except wire.ConnectionClosed:
+            return CLOSED
 
 
 @pytest.fixture
@@ -48,8 +65,7 @@ def assert_reads_from_the_commit(consumer):
 def test_a_consumer_that_starts_without_a_majority_reads_when_it_is_back(cluster, coordinator, consumer, stop, start):
     for broker in cluster.others(coordinator):
         stop(broker)
-    # After an error code that librdkafka retries, Java's client would not look for another coordinator.
-    wait_for("a closed connection", lambda: has_offsets(coordinator) is None)
+    wait_for("a closed connection", lambda: fetch_error(coordinator, "librdkafka") == CLOSED)
     consumer.assign([TopicPartition(TOPIC, 0)])
     early = consumer.poll(1)
     assert early is None, early.error()
@@ -69,21 +85,16 @@ def test_a_consumer_that_starts_during_a_pause_reads_after_it(cluster, coordinat
     assert_reads_from_the_commit(consumer)
 
 
-def test_a_consumer_whose_coordinator_has_moved_reads_when_it_assigns_again(cluster, coordinator, consumer):
+def test_a_consumer_whose_coordinator_has_moved_reads(cluster, coordinator, consumer):
     replicas = [broker.node_id for broker in (*cluster.others(coordinator), coordinator)]
     with coordinator.connect() as connection:
         for index in cluster.topic(OFFSETS):
             wire.reassign(connection, OFFSETS, index, replicas)
             wire.elect_preferred(connection, OFFSETS, index)
     wait_for("the new coordinator", lambda: has_offsets(cluster.broker(replicas[0])) and not has_offsets(coordinator))
-    errors = []
+    consumer.assign([TopicPartition(TOPIC, 0)])
+    assert_reads_from_the_commit(consumer)
 
-    def first_record():
-        consumer.assign([TopicPartition(TOPIC, 0)])
-        first = consumer.poll(60)
-        if not first.error():
-            return [first.offset()]
-        errors.append(first.error())
-
-    assert wait_for("a record", first_record) == [COMMITTED]
-    assert {error.code() for error in errors} == {KafkaError.NOT_COORDINATOR}
+    assert fetch_error(coordinator, "librdkafka") == CLOSED
+    assert fetch_error(coordinator, None) == CLOSED
+    assert fetch_error(coordinator, "kgo") == KafkaError.NOT_COORDINATOR

@@ -17,6 +17,7 @@ use crate::schemas;
 pub const ACCESS: Access<ApiVersionsRequest> = Access::everyone();
 
 pub async fn handle(context: &AccessContext<'_>, request: ApiVersionsRequest) -> ApiVersionsResponse {
+    context.software.on_api_versions(context.version, &request);
     if let Some(tally) = context.meter.tally() {
         let client_id = context.client_id.unwrap_or_default();
         tally.on_api_versions(client_id, &request.client_software_name, &request.client_software_version);

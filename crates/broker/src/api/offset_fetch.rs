@@ -18,6 +18,7 @@ use vltava_types::{ErrorCode, LeaderEpoch, TopicId};
 use super::Refusal;
 use super::request::access::{Access, AccessContext};
 use super::request::error_responses::{ErrorResponse, Failure};
+use crate::workarounds::FailedOffsetFetch;
 
 /// The most groups of a request that are fetched concurrently.
 const MAX_CONCURRENT_GROUPS: usize = 64;
@@ -117,12 +118,15 @@ async fn fetch(
     let groups = &context.broker.groups;
     let outcome =
         if require_stable { groups.stable_offset_fetch(request).await } else { groups.offset_fetch(request).await };
-    // After NOT_COORDINATOR, librdkafka never reads its assigned partitions. Only tools ask for several groups.
-    if is_only_group && matches!(outcome, Err(ErrorCode::NotCoordinator)) && groups.has_shard_of(&asked.group_id) {
-        context.refuse(Refusal::UnconfirmedCoordinator);
-    }
     match outcome {
-        Err(error) => group_error(context.version, &asked, error),
+        Err(error) => {
+            let failed =
+                FailedOffsetFetch { version: context.version, client_id: context.client_id, error: reported(error) };
+            if is_only_group && asked.topics.is_some() && context.software.needs_close(failed) {
+                context.refuse(Refusal::UnconfirmedCoordinator);
+            }
+            group_error(context.version, &asked, error)
+        }
         Ok(mut group) => {
             for partition in group.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
                 if partition.committed_leader_epoch == vltava_mirror::COPIED_OFFSET_EPOCH {
@@ -211,12 +215,16 @@ fn fill_in_topic_id(image: &ClusterImage, topic: &mut OffsetFetchResponseTopics)
     !TopicId::from_wire(topic.topic_id).is_zero()
 }
 
-fn group_error(version: i16, asked: &OffsetFetchRequestGroup, error: ErrorCode) -> OffsetFetchResponseGroup {
-    let error = match error {
+const fn reported(error: ErrorCode) -> ErrorCode {
+    match error {
         // Both errors trigger coordinator discovery, but older consumers know only NOT_COORDINATOR here.
         ErrorCode::CoordinatorNotAvailable => ErrorCode::NotCoordinator,
         error => error,
-    };
+    }
+}
+
+fn group_error(version: i16, asked: &OffsetFetchRequestGroup, error: ErrorCode) -> OffsetFetchResponseGroup {
+    let error = reported(error);
     if version >= 2 {
         return make!(OffsetFetchResponseGroup { group_id: asked.group_id.clone(), error_code: error.code() });
     }

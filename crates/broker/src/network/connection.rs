@@ -52,8 +52,9 @@ use crate::network::connection::writer::{ResponseQueue, WriteError, response_que
 use crate::network::limits::{IDLE_AFTER, Slot, TooMany};
 use crate::network::stream::Stream;
 use crate::network::{is_stopped, stopped};
-use crate::quotas::Meter;
+use crate::quotas::{ConnectionMeter, Meter};
 use crate::shares::sessions::ConnectionGuard;
+use crate::workarounds::ClientSoftware;
 
 /// A connection starts no further request while more response bytes than this are unwritten or in memory.
 const MAX_UNWRITTEN_BYTES: usize = 256 * 1024;
@@ -168,16 +169,20 @@ async fn exchange(
     let (responses, queued) = response_queue(network.max_requests_in_flight);
     let socket = if let Stream::Socket(socket) = &transport { socket.buffers() } else { None };
     let is_tls = matches!(transport, Stream::Socket(Transport::Tls(_)));
+    let mut connection_meter = ConnectionMeter::new(&broker.quotas);
+    let work = connection_meter.work().clone();
     let (read_half, mut writer): (Box<dyn AsyncRead + Send + Unpin>, _) = match transport {
         Stream::Socket(Transport::Plain(stream)) => {
             let (read_half, write_half) = stream.into_split();
-            (Box::new(read_half), task::spawn(writer::write_responses(queued, write_half, idle)))
+            let writer = async move { work.measure(pin!(writer::write_responses(queued, write_half, idle))).await };
+            (Box::new(read_half), task::spawn(writer))
         }
         copied => {
             let (read_half, mut write_half) = tokio::io::split(copied);
             let usage = responses.usage();
             let writer = async move {
-                let written = writer::write_responses(queued, EncryptedSink::new(&mut write_half, &usage), idle).await;
+                let sink = EncryptedSink::new(&mut write_half, &usage);
+                let written = work.measure(pin!(writer::write_responses(queued, sink, idle))).await;
                 if !matches!(written, Err(WriteError::SlowReader)) {
                     // Sends close_notify. The client may be gone already.
                     let _ = write_half.shutdown().await;
@@ -199,10 +204,11 @@ async fn exchange(
         .map(|socket| broker.connection_buffers.register(socket, is_tls, responses.usage(), writer.abort_handle()));
 
     let identity = (principal, sasl);
+    let limits = (slot.as_mut(), &mut connection_meter);
     let ended = tokio::select! {
         biased;
         () = responses.closed() => Ok(()),
-        ended = handle_requests(&broker, &info, identity, slot.as_mut(), &mut frames, &responses, &mut stopping) => ended,
+        ended = handle_requests(&broker, &info, identity, limits, &mut frames, &responses, &mut stopping) => ended,
     };
     drop(responses);
     match tokio::time::timeout(CLOSING_TIMEOUT, &mut writer).await {
@@ -219,7 +225,7 @@ async fn handle_requests<R: AsyncRead + Unpin>(
     broker: &Arc<Broker>,
     info: &ConnectionInfo,
     (mut principal, sasl): (Principal, Option<sasl::ServerConfig>),
-    mut slot: Option<&mut Slot>,
+    (mut slot, connection_meter): (Option<&mut Slot>, &mut ConnectionMeter<'_>),
     frames: &mut FrameReader<R>,
     responses: &ResponseQueue,
     stopping: &mut watch::Receiver<bool>,
@@ -227,12 +233,13 @@ async fn handle_requests<R: AsyncRead + Unpin>(
     let idle = broker.config.network.connections_max_idle;
     let (catch_up_timeout, grants) = (CatchUpTimeout::default(), Grants::default());
     let (clients, tally) = (&broker.counters.clients, &Arc::<Tally>::default());
+    let software = &ClientSoftware::default();
     let mut session = None;
     if let Some(config) = sasl {
         let logged_in = tokio::select! {
             biased;
             () = stopped(stopping) => return Ok(()),
-            logged_in = Session::log_in(Channel { broker, info, frames, responses, tally }, &config) => logged_in?,
+            logged_in = Session::log_in(Channel { broker, info, frames, responses, tally, software }, &config) => logged_in?,
         };
         principal = session.insert(logged_in).login.principal.clone();
     }
@@ -248,10 +255,13 @@ async fn handle_requests<R: AsyncRead + Unpin>(
         responses.wait_until_below(MAX_UNWRITTEN_BYTES).await;
         let idle_since = (!delay.is_zero()).then(Instant::now);
         // The frame comes first, because waiting for the stop takes a lock that all connections share.
-        let frame = tokio::select! {
-            biased;
-            frame = next_frame(frames, responses, idle, slot.as_deref()) => frame?,
-            () = stopped(stopping) => None,
+        let frame = {
+            let next = pin!(next_frame(frames, responses, idle, slot.as_deref()));
+            tokio::select! {
+                biased;
+                frame = connection_meter.work().measure(next) => frame?,
+                () = stopped(stopping) => None,
+            }
         };
         let Some(frame) = frame.filter(|_| !is_stopped(stopping)) else { return Ok(()) };
         if idle_since.is_some_and(|since| since.elapsed() > delay) {
@@ -267,7 +277,7 @@ async fn handle_requests<R: AsyncRead + Unpin>(
                 tokio::select! {
                     biased;
                     () = stopped(stopping) => return Ok(()),
-                    renewed = session.renew(Channel { broker, info, frames, responses, tally }, header, body) => renewed?,
+                    renewed = session.renew(Channel { broker, info, frames, responses, tally, software }, header, body) => renewed?,
                 }
                 continue;
             }
@@ -320,6 +330,7 @@ async fn handle_requests<R: AsyncRead + Unpin>(
                         broker.quotas.meter(&image.client_quotas, &principal, client_id, header.api).counting_in(tally);
                     meter.is_answered_early = is_begun_early;
                 }
+                connection_meter.begin(&meter);
                 let version = header.version;
                 let context =
                     RequestContext { broker, image, version, client_id, connection: info, patience: &catch_up_timeout };
@@ -330,6 +341,7 @@ async fn handle_requests<R: AsyncRead + Unpin>(
                     meter: &meter,
                     budget: &budget,
                     share_connection: &share_sessions.connection,
+                    software,
                 };
                 durations.take_if(|(api, _)| *api != header.api);
                 let (_, durations) =
@@ -340,10 +352,11 @@ async fn handle_requests<R: AsyncRead + Unpin>(
                     tokio::select! {
                         biased;
                         never = report_disconnect(frames, &caller), if header.api == ApiKey::ShareFetch => match never {},
-                        answer = begun => answer,
+                        answer = connection_meter.work().measure(begun) => answer,
                         never = release_while_waiting(&mut share, header.api) => match never {},
                     }
                 };
+                connection_meter.end(&meter);
                 tally.on_request(header.api, meter.delay());
                 let refused = |refusal| Ended::Refused { refusal, client_id: client_name(&header) };
                 let answer = answer.map_err(refused)?;
@@ -444,7 +457,7 @@ async fn begin(
     durations: &Histogram,
 ) -> Result<Option<Answer>, Refusal> {
     let begun = Instant::now();
-    let answer = caller.meter.timed(pin!(admission::serve(caller, context, header, body))).await?;
+    let answer = admission::serve(caller, context, header, body).await?;
     let observe = move |durations: &Histogram| durations.observe(begun.elapsed().as_secs_f64());
     let Some(Answer::Later(later)) = answer else {
         observe(durations);

@@ -48,24 +48,43 @@ impl Buckets {
 
     /// Adds `amount` to an account's usage. Returns how long its clients must wait to be within their quota.
     pub fn charge(&mut self, account: Account, amount: f64, now: Instant) -> Duration {
+        let usage = self.usage(account, now);
+        usage.charge(amount);
+        usage.backlog(account.rate).saturating_sub(self.burst).min(MAX_DELAY)
+    }
+
+    /// Adds `amount`, but forgives what would keep the account over its quota for longer than `max_delay`.
+    pub fn charge_up_to(&mut self, account: Account, amount: f64, max_delay: Duration, now: Instant) {
+        let max_debt = self.burst.saturating_add(max_delay).as_secs_f64() * account.rate;
+        let usage = self.usage(account, now);
+        usage.charge(amount.min(max_debt - usage.debt()));
+    }
+
+    /// Adds `amount` unless the account is over its quota for longer than `tolerance`. The error is for how long.
+    pub fn try_charge(
+        &mut self,
+        account: Account,
+        amount: f64,
+        tolerance: Duration,
+        now: Instant,
+    ) -> Result<(), Duration> {
+        let delay = self.charge(account, 0.0, now);
+        if delay.as_millis() > tolerance.as_millis() {
+            return Err(delay);
+        }
+        self.charge(account, amount, now);
+        Ok(())
+    }
+
+    fn usage(&mut self, account: Account, now: Instant) -> &mut TokenBucket {
         let id = if self.has_capacity_for(account.id, now) { account.id } else { account.overflow_id };
         let Bucket { usage, rate } =
             self.buckets.entry(id).or_insert(Bucket { usage: TokenBucket::new(), rate: account.rate });
         // Usage within the burst of a higher quota must not turn into a long delay when the quota is lowered.
         let forgiven = usage.pay(*rate, now).debt() * (1.0 - (account.rate / *rate).min(1.0));
-        usage.charge(amount - forgiven);
+        usage.charge(-forgiven);
         *rate = account.rate;
-        usage.backlog(*rate).saturating_sub(self.burst).min(MAX_DELAY)
-    }
-
-    /// Adds `amount` unless the account is over its quota already. The error is how long that lasts.
-    pub fn try_charge(&mut self, account: Account, amount: f64, now: Instant) -> Result<(), Duration> {
-        let delay = self.charge(account, 0.0, now);
-        if delay.as_millis() > 0 {
-            return Err(delay);
-        }
-        self.charge(account, amount, now);
-        Ok(())
+        usage
     }
 
     fn has_capacity_for(&mut self, id: u64, now: Instant) -> bool {
@@ -104,10 +123,21 @@ mod tests {
     #[test]
     fn a_refused_charge_adds_nothing_and_an_admitted_one_may_exceed_the_burst() {
         let (mut buckets, now) = buckets();
-        assert_eq!(buckets.try_charge(account(1, 1.0), 15.0, now), Ok(()));
-        assert_eq!(buckets.try_charge(account(1, 1.0), 1.0, now), Err(5 * SECOND));
-        assert_eq!(buckets.try_charge(account(1, 1.0), 1.0, now + 4 * SECOND), Err(SECOND));
-        assert_eq!(buckets.try_charge(account(1, 1.0), 1.0, now + 5 * SECOND), Ok(()));
+        assert_eq!(buckets.try_charge(account(1, 1.0), 15.0, Duration::ZERO, now), Ok(()));
+        assert_eq!(buckets.try_charge(account(1, 1.0), 1.0, Duration::ZERO, now), Err(5 * SECOND));
+        assert_eq!(buckets.try_charge(account(1, 1.0), 1.0, Duration::ZERO, now + 4 * SECOND), Err(SECOND));
+        assert_eq!(buckets.try_charge(account(1, 1.0), 1.0, Duration::ZERO, now + 5 * SECOND), Ok(()));
+        assert_eq!(buckets.try_charge(account(1, 1.0), 1.0, SECOND, now + 5 * SECOND), Ok(()));
+        assert_eq!(buckets.try_charge(account(1, 1.0), 1.0, SECOND, now + 5 * SECOND), Err(2 * SECOND));
+    }
+
+    #[test]
+    fn usage_beyond_the_longest_delay_is_forgiven() {
+        let (mut buckets, now) = buckets();
+        buckets.charge_up_to(account(1, 100.0), 1100.0, 3 * SECOND, now);
+        assert_eq!(buckets.charge(account(1, 100.0), 0.0, now), SECOND);
+        buckets.charge_up_to(account(1, 100.0), 1e9, 3 * SECOND, now);
+        assert_eq!(buckets.charge(account(1, 100.0), 0.0, now), 3 * SECOND);
     }
 
     #[test]

@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{Duration, Instant};
 use vltava_coordinator::{Coordinator, Decision, LogRecord, Now, Outcome, Reply, Token};
+use vltava_host::work::{self, WorkTime};
 use vltava_host::{events, task};
 use vltava_types::{ErrorCode, LeaderEpoch, Offset, mutation};
 
@@ -56,6 +57,8 @@ pub(crate) enum Request<C: Coordinator> {
         even_if_replaced: bool,
         transaction: Option<Transaction>,
         is_large: bool,
+        /// That of a client with a `request_percentage` quota.
+        work_time: Option<WorkTime>,
     },
     Tell(C::Event),
     WriteMarker(Marker, oneshot::Sender<Outcome<()>>),
@@ -65,6 +68,10 @@ pub(crate) enum Request<C: Coordinator> {
 impl<C: Coordinator> Request<C> {
     const fn is_large(&self) -> bool {
         matches!(self, Self::Ask { is_large: true, .. })
+    }
+
+    fn work_time(&self) -> Option<WorkTime> {
+        if let Self::Ask { work_time, .. } = self { work_time.clone() } else { None }
     }
 }
 
@@ -176,7 +183,8 @@ impl<C: Coordinator> ShardHandle<C> {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
         let (answer, answered) = oneshot::channel();
-        let request = Request::Ask { event, answer, even_if_replaced, transaction, is_large: is_large_request() };
+        let (is_large, work_time) = (is_large_request(), WorkTime::current());
+        let request = Request::Ask { event, answer, even_if_replaced, transaction, is_large, work_time };
         if self.requests.send(request).await.is_err() {
             return Err(ErrorCode::NotCoordinator);
         }
@@ -390,7 +398,8 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
                 *received = Some(request);
                 return false;
             }
-            self.take(request);
+            let work_time = request.work_time();
+            work::count(work_time.as_ref(), || self.take(request));
             self.taken += 1;
         }
         true

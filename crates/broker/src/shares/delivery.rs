@@ -12,6 +12,7 @@ use super::hosted::HostedPartition;
 use super::read_size::ReadSize;
 use super::sessions::Session;
 use crate::partition::{Isolation, ReadRequest};
+use crate::quotas::Meter;
 
 /// The result of one attempt.
 pub(crate) enum Delivery {
@@ -19,17 +20,21 @@ pub(crate) enum Delivery {
     Records(Bytes, Acquisition),
     /// The read had only markers, aborted records or gaps. The next one starts after them.
     Skipped,
+    /// The client is over its quota, so nothing was acquired.
+    Throttled,
     Nothing,
 }
 
 impl HostedPartition {
-    /// Unless the response has records already, the first batch may exceed `max_bytes`.
+    /// Unless the response has records already, the first batch may exceed `max_bytes`. Charges `meter` for all that it
+    /// has read.
     pub async fn deliver(
         &self,
         session: &Session,
         demand: &Demand,
         max_bytes: usize,
         config: &ShareConfig,
+        meter: &Meter<'_>,
     ) -> Result<Delivery, ErrorCode> {
         let mut size = self.reader.lock().await;
         let Some(offset) = self.next_offset(config) else { return Ok(Delivery::Nothing) };
@@ -45,6 +50,9 @@ impl HostedPartition {
         let views: Vec<_> = batches(&fetched.read.records).map_while(Result::ok).collect();
         if views.is_empty() {
             return Ok(Delivery::Nothing);
+        }
+        if !meter.admit_records(|| fetched.read.records.len()) {
+            return Ok(Delivery::Throttled);
         }
         let batches = classify(&views, &fetched.aborted);
         let acquired = self.update_quietly(|machine, now_ms| {

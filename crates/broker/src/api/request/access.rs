@@ -27,6 +27,7 @@ use crate::loggers::AUTHORIZER;
 use crate::quotas::Meter;
 use crate::shares::sessions::ShareConnection;
 use crate::topic_creation::SCHEMAS_TOPIC;
+use crate::workarounds::ClientSoftware;
 
 /// Decides whether a request may be served at all.
 type Check<R> = fn(&AccessContext<'_>, &R) -> Result<(), ErrorCode>;
@@ -99,7 +100,7 @@ impl<R: ErrorResponse + Clone> Access<R> {
         api: ApiKey,
         caller: &Caller<'a>,
     ) -> AccessContext<'a> {
-        let Caller { principal, budget, meter, share_connection, .. } = *caller;
+        let Caller { principal, budget, meter, share_connection, software, .. } = *caller;
         AccessContext {
             request,
             api,
@@ -107,6 +108,7 @@ impl<R: ErrorResponse + Clone> Access<R> {
             budget,
             meter,
             share_connection,
+            software,
             grants: None,
             refusal: None,
             declared: Some(self.per_resource),
@@ -156,6 +158,7 @@ pub struct AccessContext<'a> {
     pub budget: &'a Budget<'a>,
     pub(crate) meter: &'a Meter<'a>,
     pub(crate) share_connection: &'a ShareConnection,
+    pub(crate) software: &'a ClientSoftware,
     grants: Option<&'a Grants>,
     refusal: Option<&'a OnceLock<Refusal>>,
     /// The permissions that the handler may check. `None` during the check of the whole request.

@@ -62,8 +62,8 @@ pub enum Refusal {
     /// A Produce request with `acks=0` failed. Closing the connection is the only way to notify the client.
     #[error("a request with acks=0 failed: {0}")]
     Unanswerable(String),
-    /// No error code makes both librdkafka repeat an OffsetFetch, and Java's client look for the coordinator again.
-    #[error("this broker cannot confirm that it is still the group's coordinator")]
+    /// The client would mishandle the error code of its OffsetFetch.
+    #[error("this broker cannot serve as the group's coordinator")]
     UnconfirmedCoordinator,
 }
 

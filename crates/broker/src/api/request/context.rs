@@ -14,6 +14,7 @@ use crate::api::request::grants::Grants;
 use crate::api::request::memory::Budget;
 use crate::quotas::Meter;
 use crate::shares::sessions::ShareConnection;
+use crate::workarounds::ClientSoftware;
 
 /// What every handler is given besides its request.
 pub struct RequestContext<'a> {
@@ -42,6 +43,7 @@ pub(crate) struct Caller<'a> {
     pub meter: &'a Meter<'a>,
     pub budget: &'a Budget<'a>,
     pub share_connection: &'a ShareConnection,
+    pub software: &'a ClientSoftware,
 }
 
 /// A few times the usual lag of a quorum follower. It is short, because the wait blocks the connection's later

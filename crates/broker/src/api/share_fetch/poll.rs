@@ -30,6 +30,8 @@ pub struct Poll<'a> {
     demand: Demand,
     min_bytes: usize,
     max_bytes: usize,
+    acquired_bytes: usize,
+    is_throttled: bool,
     fetched: Fetched,
     /// By the owner of the share partition, which changes when that is loaded again.
     waiters: BTreeMap<u64, Waiter>,
@@ -59,7 +61,19 @@ impl<'a> Poll<'a> {
         let limit = context.broker.config.replication.fetch_max_bytes.min(context.broker.unsent_records.share());
         let max_bytes = usize::try_from(request.max_bytes).unwrap_or(0).min(limit).min(allowance);
         let min_bytes = usize::try_from(request.min_bytes).unwrap_or(0).min(max_bytes);
-        Self { context, session, config, partitions, demand, min_bytes, max_bytes, fetched, waiters: BTreeMap::new() }
+        Self {
+            context,
+            session,
+            config,
+            partitions,
+            demand,
+            min_bytes,
+            max_bytes,
+            acquired_bytes: 0,
+            is_throttled: false,
+            fetched,
+            waiters: BTreeMap::new(),
+        }
     }
 
     /// Ends at the deadline, or earlier if the client disconnects, leaders change, or another request needs the memory.
@@ -73,7 +87,7 @@ impl<'a> Poll<'a> {
             if is_last || self.has_min_bytes(&ready).await {
                 self.acquire(&ready).await;
             }
-            if is_last || self.is_complete() {
+            if is_last || self.is_throttled || self.is_complete() {
                 break;
             }
             // A fetch that waits for more bytes, or takes no records, must not hold back the others.
@@ -124,24 +138,27 @@ impl<'a> Poll<'a> {
 
     async fn acquire(&mut self, ready: &[Arc<HostedPartition>]) {
         for hosted in ready {
-            if self.demand.max_records <= 0 || (self.demand.has_records && self.max_bytes == 0) {
+            if self.is_throttled || self.demand.max_records <= 0 || (self.demand.has_records && self.max_bytes == 0) {
                 return;
             }
-            match hosted.deliver(self.session, &self.demand, self.max_bytes, self.config).await {
+            match hosted.deliver(self.session, &self.demand, self.max_bytes, self.config, self.context.meter).await {
                 Ok(Delivery::Records(records, acquisition)) => {
                     self.demand.has_records = true;
                     self.demand.max_records -=
                         if acquisition.is_isolated { self.demand.max_records } else { acquisition.record_count };
                     self.max_bytes = self.max_bytes.saturating_sub(records.len());
+                    self.acquired_bytes += records.len();
                     self.fetched.insert(hosted.log.id(), Ok((records, acquisition)));
                 }
                 Ok(Delivery::Skipped) => {
                     self.session.changed.notify_one();
                     tokio::task::yield_now().await;
                 }
+                Ok(Delivery::Throttled) => self.is_throttled = true,
                 Ok(Delivery::Nothing) => {}
                 Err(error) => _ = self.fetched.insert(hosted.log.id(), Err(error)),
             }
+            self.context.meter.on_fetched(self.acquired_bytes);
         }
     }
 

@@ -26,6 +26,7 @@ use crate::network::connection::writer::ResponseQueue;
 use crate::network::connection::{Ended, MAX_UNWRITTEN_BYTES, begin};
 use crate::network::conversation::{Conversation, Failure, Login, LoginChannel};
 use crate::quotas::Meter;
+use crate::workarounds::ClientSoftware;
 
 /// Kafka's limit on how often a connection may log in again.
 const MIN_REAUTHENTICATION_INTERVAL: Duration = Duration::from_secs(1);
@@ -37,6 +38,7 @@ pub(super) struct Channel<'a, R> {
     pub frames: &'a mut FrameReader<R>,
     pub responses: &'a ResponseQueue,
     pub tally: &'a Arc<Tally>,
+    pub software: &'a ClientSoftware,
 }
 
 /// A channel during one login.
@@ -162,7 +164,7 @@ impl<R: AsyncRead + Unpin> LoginChannel for BrokerLoginChannel<'_, '_, R> {
     }
 
     async fn send_api_versions(&mut self, header: &Header, body: Bytes) -> Result<bool, Failure> {
-        let Channel { broker, info, tally, .. } = *self.channel;
+        let Channel { broker, info, tally, software, .. } = *self.channel;
         let (anonymous, no_quotas) = (Principal::anonymous(), Meter::default().counting_in(tally));
         let context = RequestContext {
             broker,
@@ -179,6 +181,7 @@ impl<R: AsyncRead + Unpin> LoginChannel for BrokerLoginChannel<'_, '_, R> {
             meter: &no_quotas,
             budget: &budget,
             share_connection: &Default::default(),
+            software,
         };
         let durations = broker.metrics.durations(header.api.name());
         let answer = begin(&caller, &context, header, body, &durations).await;
