@@ -68,6 +68,8 @@ pub struct Status {
     pub remaining_ms: Option<u64>,
     pub obstacles: Vec<Obstacle>,
     pub completed_moves: u64,
+    #[serde(default)]
+    pub limits: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -185,6 +187,7 @@ impl From<controller::Status> for Status {
             remaining_ms: status.remaining_ms,
             obstacles: status.obstacles.into_iter().map(Into::into).collect(),
             completed_moves: status.completed_moves,
+            limits: status.limits,
         }
     }
 }

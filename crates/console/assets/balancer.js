@@ -54,7 +54,7 @@ function tiles(status) {
     tile("Time left", duration(status.remaining_ms), "at the current rate"));
 }
 
-function statusDetails({ obstacles, running, brokers }) {
+function statusDetails({ obstacles, limits, running, brokers }) {
   return [
     obstacleNotices(obstacles),
     card("Moves in progress", table(running, {
@@ -65,6 +65,7 @@ function statusDetails({ obstacles, running, brokers }) {
         value: ({ obstacle, remaining_ms }) => (obstacle ? `Stalled ${obstacle}` : remaining_ms),
       },
     }, "Nothing is being moved.")),
+    limits.map((limit) => h("p.muted", sentence(limit))),
     card("Brokers", table(brokers, {
       Broker: ({ id, rack }) => h("span.row", h("a", { href: href("broker", { id: String(id) }) }, brokerChip(id)), rack && badge(rack)),
       Condition: ({ condition, dead_in_ms }) =>

@@ -12,15 +12,17 @@
 //! - A plan is void once a broker's condition or a setting changes, and a planned move once its partition does. The
 //!   moves that even out the brokers after it are void too.
 
+mod leader_racks;
 mod messages;
 pub mod planner;
 mod settings;
 mod state;
 mod survey;
 
+pub(crate) use leader_racks::LeaderRacks;
 pub use messages::{
-    BalancerReply, BalancerRequest, BrokerStatus, Condition, DirectoryLoad, LoadReport, MoveStatus, Obstacle, Preview,
-    ReplicaLoad, Status,
+    BalancerReply, BalancerRequest, BrokerStatus, Condition, DirectoryLoad, LimitCause, LoadReport, MoveLimit,
+    MoveStatus, Obstacle, Preview, ReplicaLoad, Status,
 };
 pub use settings::{CORDONED_LOG_DIRS, DEFAULT_THROTTLE, Mode, Settings, THROTTLE, check_cordoned, is_cordoned};
 pub use state::{BalancerImage, BalancerRecord, BrokerState, OwnMove, Reason, Rebalance, Vacancy};

@@ -165,7 +165,7 @@ wire_frames! {
         19 => ChangeMirror { name, change },
         20 => ChangeRemote { 0: change },
         21 => AlterIpQuotas { quotas, validate_only },
-        22 => ReportLoad { 0: report },
+        22 version 2 => ReportLoad { 0: report },
         23 => Balancer { 0: request },
     }
 }
@@ -194,7 +194,7 @@ wire_frames! {
         20 => ChangeRemote { 0: result },
         21 => AlterIpQuotas { 0: result },
         22 => ReportLoad { 0: result },
-        23 => Balancer { 0: result },
+        23 version 2 => Balancer { 0: result },
     }
 }
 

@@ -142,7 +142,12 @@ impl ClusterImage {
             MetadataRecord::Lineage { controller, offset } => {
                 Arc::make_mut(&mut self.lineage).replay((*controller, *offset))
             }
-            MetadataRecord::Voters { voters } => self.voters = Arc::new(voters.iter().copied().collect()),
+            MetadataRecord::Voters { voters } => {
+                let mut distinct = BTreeSet::new();
+                let repeated = voters.iter().copied().filter(|id| !distinct.insert(*id)).collect();
+                Arc::make_mut(&mut self.balancer).moved_votes = repeated;
+                self.voters = Arc::new(distinct);
+            }
             MetadataRecord::Acl(acl) => {
                 Arc::make_mut(&mut self.acls).insert(acl.clone());
             }
@@ -219,7 +224,8 @@ impl ClusterImage {
             });
         }
         if !self.voters.is_empty() {
-            records.push(MetadataRecord::Voters { voters: self.voters.iter().copied().collect() });
+            let voters = self.voters.iter().chain(&self.balancer.moved_votes).copied().collect();
+            records.push(MetadataRecord::Voters { voters });
         }
         records.extend(self.acls.iter().cloned().map(MetadataRecord::Acl));
         if self.scram_credentials.has_initial_users() {

@@ -51,6 +51,9 @@ pub enum MetadataRecord {
     /// Written by a controller as the first entry of its term; carries nothing.
     NoOp,
     /// The nodes that should vote, in place of `controller.quorum.voters`. Needs `controller.version` 1.
+    ///
+    /// A voter that the balancer has chosen is listed twice. Releases before 0.1.6 read the list as a set and write each
+    /// voter once, so the voters that pass through them count as an operator's choice.
     Voters { voters: Vec<BrokerId> },
     /// An ACL was created. This record and the next four need `security.version` 1.
     Acl(AclBinding),

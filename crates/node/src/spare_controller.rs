@@ -28,6 +28,7 @@ pub async fn offer(quorum: Handle, node_id: BrokerId) {
             is_controller: true,
             cordoned: String::new(),
             directories: vec![],
+            move_limit: None,
         };
         // The next offer replaces one that fails.
         let _ = quorum.call(ControllerRequest::ReportLoad(report), Instant::now() + INTERVAL).await;

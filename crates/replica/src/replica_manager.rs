@@ -86,7 +86,6 @@ use crate::cluster_clock::ClusterClock;
 use crate::controller::Controller;
 use crate::lost_leaders::may_have_quorum;
 use crate::metrics::{FlushDurations, duration_histogram};
-use crate::move_pace::SharedPace;
 use crate::partition::{Partition, PartitionContext, RemoteReader};
 use crate::replica_fetcher::Fetchers;
 
@@ -103,7 +102,7 @@ pub struct ReplicaManager {
     peer_requests: PeerRequests,
     log_ends: Arc<LogEndReporter>,
     mover: Arc<LogMover>,
-    move_pace: Arc<SharedPace>,
+    dynamic_config: DynamicConfig,
     handovers: Arc<Handovers>,
     jobs: Jobs,
     tasks: Arc<Tasks>,
@@ -203,7 +202,7 @@ impl ReplicaManager {
             fetchers,
             log_ends,
             mover,
-            move_pace: config.move_pace,
+            dynamic_config: config,
             handovers,
             jobs,
             tasks,
@@ -233,7 +232,7 @@ impl ReplicaManager {
         if self.broker.replace_epoch(broker_epoch) == BrokerEpoch::NONE {
             self.tasks.extend(self.jobs.spawn(&self.broker, &self.context, &self.log_dirs, &self.partitions));
             let reporter =
-                LoadReporter::new(&self.broker, &self.log_dirs, &self.partitions, &self.mover, &self.move_pace);
+                LoadReporter::new(&self.broker, &self.log_dirs, &self.partitions, &self.mover, &self.dynamic_config);
             self.tasks.spawn(vltava_host::task::critical("load reports", reporter.run()));
         } else {
             self.fetchers.on_registered();
@@ -244,7 +243,7 @@ impl ReplicaManager {
 
     /// Records how long a Produce request has taken. The balancer's moves slow down while they prolong that.
     pub fn on_produced(&self, took: std::time::Duration) {
-        self.move_pace.on_produced(took);
+        self.dynamic_config.move_pace.on_produced(took);
     }
 
     /// The epoch of this broker's registration, or [`BrokerEpoch::NONE`] before the first one.
@@ -382,6 +381,12 @@ impl ReplicaManager {
     #[must_use]
     pub fn handovers(&self) -> u64 {
         self.handovers.completed()
+    }
+
+    /// The in-sync followers that keep delaying this broker's commits, with their lags in milliseconds.
+    #[must_use]
+    pub fn delaying_followers(&self) -> Vec<(BrokerId, i64)> {
+        self.context.follower_links.delaying()
     }
 
     /// Whether a shortage of CPU explains [`ReplicaManager::slow_log_dirs`].

@@ -113,7 +113,7 @@ fn plan(
         role: role(*id).unwrap_or(if assignment.is_live(*id) { Role::Active } else { Role::Held }),
         disks: vec![sizes.disks.get(id).copied().unwrap_or(Disk::UNLIMITED)],
     };
-    let mut cluster = Cluster { brokers: ids.iter().map(broker).collect(), partitions: vec![] };
+    let mut cluster = Cluster { brokers: ids.iter().map(broker).collect(), ..Cluster::default() };
     let (mut topics, unmeasured) = (BTreeMap::new(), BTreeMap::new());
     for (partition, hosted) in &assignment.hosted {
         let (destination, copies) = (hosted.destination(), sizes.copies.get(partition).unwrap_or(&unmeasured));

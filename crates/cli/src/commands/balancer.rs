@@ -121,6 +121,9 @@ fn overview(status: &Status, selection: &Selection, colours: bool) -> anyhow::Re
     if !status.running.is_empty() {
         sections.push(tables[1].show(Format::Table, colours));
     }
+    if !status.limits.is_empty() {
+        sections.push(status.limits.iter().map(|limit| format!("{limit}\n")).collect());
+    }
     if !status.obstacles.is_empty() {
         sections.push(status.obstacles.iter().map(|it| format!("{}: {it}\n", it.reason)).collect());
     }

@@ -149,6 +149,7 @@ fn loss_of(name: &str) -> Option<&'static str> {
         "remote.storage.enable" => "Tiered storage ends, and local disks keep all records for the whole retention",
         "vltava.audit.log.file" => "Kafka writes no audit log file, only the entries of kafka.authorizer.logger",
         "vltava.backup.enable" => "Kafka makes no backups. Those in the object store stay, and only Vltava reads them",
+        "vltava.balancer.leader.racks" | "vltava.leader.racks" => "Kafka does not order new replicas by leader racks",
         "vltava.log.cleanup.paused.until.ms" => "Kafka resumes retention and compaction, even if they are still paused",
         "vltava.schema.registry.listener" => "Kafka has no schema registry. Another one can take over _schemas",
         "vltava.share.redelivery.backoff.ms" => "Kafka delivers a released record again without a back-off",

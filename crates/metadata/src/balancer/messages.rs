@@ -17,6 +17,24 @@ pub struct LoadReport {
     /// `cordoned.log.dirs` in the broker's properties. A dynamic value is in the image.
     pub cordoned: String,
     pub directories: Vec<DirectoryLoad>,
+    /// `None` from a spare controller, and from releases up to 0.1.5.
+    pub move_limit: Option<MoveLimit>,
+}
+
+/// How much a broker may send for the balancer's moves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MoveLimit {
+    pub bytes_per_second: u64,
+    pub cause: LimitCause,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LimitCause {
+    Throttle,
+    /// The moves have started slowly, or were slowed down, and gain speed.
+    RampUp,
+    /// The moves seem to delay produce requests.
+    Producers,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,6 +114,8 @@ pub struct Status {
     pub obstacles: Vec<Obstacle>,
     /// Counted since this controller was elected.
     pub completed_moves: u64,
+    /// For each broker that sends for a running move, a sentence that says what limits its rate.
+    pub limits: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

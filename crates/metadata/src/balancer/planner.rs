@@ -13,6 +13,8 @@ mod layout;
 mod leaders;
 mod repair;
 
+use std::collections::BTreeMap;
+
 use super::Reason;
 use layout::Layout;
 
@@ -20,10 +22,15 @@ use layout::Layout;
 const REPETITION_WORK: u64 = 200_000;
 const MAX_ATTEMPTS: u64 = 512;
 
+/// See [`Cluster::leader_rank`].
+pub(super) const UNNAMED_RACK: usize = usize::MAX;
+
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
     pub brokers: Vec<Broker>,
     pub partitions: Vec<Partition>,
+    /// By topic, the racks that should lead, the most preferred first.
+    pub leader_racks: BTreeMap<usize, Vec<String>>,
 }
 
 #[derive(Clone, Debug)]
@@ -92,7 +99,7 @@ pub enum Mobility {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Goals {
     pub relieves_disks: bool,
-    /// Also returns replicas to their assigned brokers.
+    /// Also returns replicas to their assigned brokers, and orders them by [`Cluster::leader_racks`].
     pub spreads_racks: bool,
     /// Bytes and replica counts, among all active brokers.
     pub evens_replicas: bool,
@@ -170,6 +177,9 @@ pub fn plan(cluster: &Cluster, goals: &Goals) -> Outcome {
         }
     }
     let is_final = !(0..cluster.partitions.len()).any(|partition| best.is_deferred(partition));
+    if goals.spreads_racks {
+        leaders::order_by_racks(&mut best);
+    }
     if goals.evens_leaders {
         leaders::spread_topics(&mut best);
         if best.evens_replicas() {
@@ -190,6 +200,12 @@ fn rank(layout: &Layout<'_>) -> impl Ord + use<> {
 }
 
 impl Cluster {
+    /// The place of a broker's rack among a partition's leader racks. All other racks share [`UNNAMED_RACK`].
+    pub(super) fn leader_rank(&self, partition: usize, broker: usize) -> usize {
+        let mut racks = self.leader_racks.get(&self.partitions[partition].topic).into_iter().flatten();
+        racks.position(|rack| Some(rack) == self.brokers[broker].rack.as_ref()).unwrap_or(UNNAMED_RACK)
+    }
+
     /// Why a replica must move to another broker, if it must.
     pub(super) fn why_leaving(&self, replica: &Replica) -> Option<Reason> {
         match self.brokers[replica.broker].role {

@@ -1,6 +1,6 @@
 //! The balancer's replicated state, and the records that change it. They need `balancer.version` 1, or 2 where noted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_types::{BrokerId, DirectoryId, TopicPartition};
 
@@ -23,6 +23,9 @@ pub struct BalancerImage {
     pub displaced: ImageMap<TopicPartition, Vec<BrokerId>>,
     /// Needs level 2.
     pub vacancies: BTreeMap<BrokerId, Vacancy>,
+    /// The voters that the balancer has chosen since an operator last changed the voters. See
+    /// [`crate::MetadataRecord::Voters`].
+    pub moved_votes: BTreeSet<BrokerId>,
 }
 
 /// Why a broker has less than its share of the replicas.

@@ -7,8 +7,10 @@ use std::sync::Arc;
 
 use vltava_types::{BrokerId, DirectoryId, Offset, PartitionEpoch, TopicId, TopicPartition};
 
-use super::planner::{self, Cluster, Disk, Goals, Mobility, Replica, Role};
-use super::{Condition, DirectoryLoad, LoadReport, MoveStatus, Obstacle, Preview, Reason, Rebalance, Settings};
+use super::planner::{self, Cluster, Disk, Goals, Mobility, Replica, Role, UNNAMED_RACK};
+use super::{
+    Condition, DirectoryLoad, LeaderRacks, LoadReport, MoveStatus, Obstacle, Preview, Reason, Rebalance, Settings,
+};
 use crate::elections::{ElectionState, LogPosition};
 use crate::image::{ClusterImage, PartitionImage};
 use obstacles::{Blocker, Obstacles};
@@ -24,6 +26,7 @@ const STALL_BYTES: u64 = 2 << 20;
 pub struct Survey {
     pub(crate) image: ClusterImage,
     pub(crate) basis: Basis,
+    pub(crate) leader_racks: LeaderRacks,
     pub(crate) reports: BTreeMap<BrokerId, Arc<LoadReport>>,
     pub(crate) offline: BTreeMap<(BrokerId, TopicPartition), FailedLog>,
     /// The new copies that will not complete, of moves that cannot be cancelled.
@@ -58,7 +61,7 @@ pub(crate) struct Purpose {
     pub is_advice: bool,
     pub repairs: bool,
     pub relieves_disks: bool,
-    /// Also returns displaced partitions, and looks for an imbalance.
+    /// Also returns displaced partitions, applies the leader racks, and looks for an imbalance.
     pub spreads_racks: bool,
     /// The brokers to fill.
     pub joining: BTreeSet<BrokerId>,
@@ -194,9 +197,13 @@ impl Survey {
 
     /// The cluster as it will be after the moves in progress, so that no report needs to be newer than they are.
     fn cluster(&self, ids: &[BrokerId], obstacles: &mut Obstacles<'_>) -> Cluster {
-        let mut cluster = Cluster { brokers: ids.iter().map(|id| self.broker(*id)).collect(), partitions: vec![] };
+        let mut cluster = Cluster { brokers: ids.iter().map(|id| self.broker(*id)).collect(), ..Cluster::default() };
         let mut measured = self.measure(ids, &mut cluster).into_iter();
         for (topic, topic_image) in self.image.topics.values().enumerate() {
+            let leader_racks = self.leader_racks.of_topic(topic_image.topic_id);
+            if !leader_racks.is_empty() {
+                cluster.leader_racks.insert(topic, leader_racks.to_vec());
+            }
             for ((index, image), Measured { bytes_per_second, copies }) in
                 topic_image.indexed_partitions().zip(&mut measured)
             {
@@ -254,6 +261,11 @@ impl Survey {
                     mobility,
                     assigned,
                 });
+                if self.basis.purpose.spreads_racks
+                    && let Some(blocker) = leader_rack_blocker(&cluster, cluster.partitions.len() - 1, is_pinned)
+                {
+                    obstacles.add(id, Reason::Leaders, blocker);
+                }
             }
         }
         cluster
@@ -384,6 +396,20 @@ impl Survey {
     fn report_of_leader(&self, partition: &PartitionImage) -> Option<&LoadReport> {
         partition.leader.and_then(|leader| self.reports.get(&leader)).map(|report| &**report)
     }
+}
+
+/// Why no plan will give a partition a preferred leader in its leader racks, or in the best of them.
+fn leader_rack_blocker(cluster: &Cluster, index: usize, is_pinned: bool) -> Option<Blocker> {
+    let partition = &cluster.partitions[index];
+    if !cluster.leader_racks.contains_key(&partition.topic) {
+        return None;
+    }
+    let mut ranks = partition.replicas.iter().map(|replica| cluster.leader_rank(index, replica.broker));
+    let best = ranks.clone().min()?;
+    if best == UNNAMED_RACK {
+        return Some(Blocker::OutsideLeaderRacks);
+    }
+    (is_pinned && ranks.next() != Some(best)).then_some(Blocker::Pinned)
 }
 
 fn imbalance(cluster: &Cluster, goals: &Goals, ids: &[BrokerId]) -> Imbalance {

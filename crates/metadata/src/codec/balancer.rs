@@ -3,8 +3,9 @@
 use super::DecodeError;
 use super::wire::{self, Reader, Wire, wire_enum, wire_struct};
 use crate::balancer::{
-    BalancerRecord, BalancerReply, BalancerRequest, BrokerState, BrokerStatus, Condition, DirectoryLoad, LoadReport,
-    Mode, MoveStatus, Obstacle, OwnMove, Preview, Reason, Rebalance, ReplicaLoad, Status, Vacancy,
+    BalancerRecord, BalancerReply, BalancerRequest, BrokerState, BrokerStatus, Condition, DirectoryLoad, LimitCause,
+    LoadReport, Mode, MoveLimit, MoveStatus, Obstacle, OwnMove, Preview, Reason, Rebalance, ReplicaLoad, Status,
+    Vacancy,
 };
 
 wire_enum! {
@@ -30,7 +31,11 @@ wire_enum! {
     }
 }
 
-wire_struct! { LoadReport { broker_id, broker_epoch, applied, is_controller, cordoned, directories } }
+wire_struct! {
+    LoadReport { broker_id, broker_epoch, applied, is_controller, cordoned, directories } since 2 { move_limit = None }
+}
+wire_struct! { MoveLimit { bytes_per_second, cause } }
+wire_enum! { LimitCause { 0 => Throttle {}, 1 => RampUp {}, 2 => Producers {} } }
 wire_struct! { DirectoryLoad { directory_id, path, total_bytes, available_bytes, freeing_bytes, replicas } }
 wire_struct! {
     ReplicaLoad { partition, size_bytes, future_bytes, bytes_per_second, high_watermark, is_ready_for_election }
@@ -51,6 +56,8 @@ wire_struct! {
     Status {
         mode, is_paused, is_rebalancing, is_planned, brokers, running, waiting_moves, waiting_bytes, advised_moves,
         remaining_ms, obstacles, completed_moves,
+    } since 2 {
+        limits = vec![],
     }
 }
 wire_enum! { Mode { 0 => Off {}, 1 => Advise {}, 2 => Continuous {} } }

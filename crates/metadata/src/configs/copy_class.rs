@@ -20,7 +20,7 @@ pub enum CopyClass {
     LocalTier,
     /// Describes one cluster's brokers. Neither a mirror nor a restore copies it.
     Placement,
-    /// Any other choice that each cluster makes about its disks or its object store.
+    /// Any other choice that each cluster makes about its disks, its racks or its object store.
     Local,
 }
 

@@ -292,6 +292,11 @@ pub(super) const DEFINITIONS: &[(ConfigDef, CopyClass)] = &[
         .honoured()
         .doc("How schema validation derives the subject of a key.")
         .copied_as(CopyClass::Ordinary),
+    list("vltava.leader.racks", "", Low)
+        .synonyms(from![same_unit("vltava.balancer.leader.racks")])
+        .honoured()
+        .doc("The racks that should lead, the most preferred first. The balancer orders the replicas by them.")
+        .copied_as(CopyClass::Local),
     boolean("vltava.schema.registry.deletable", "false", Low)
         .honoured()
         .doc("Whether a broker that serves the schema registry allows deleting _schemas. Other topics ignore it.")

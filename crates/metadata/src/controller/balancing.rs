@@ -7,6 +7,7 @@ mod moves;
 mod requests;
 mod status;
 mod vacancies;
+mod votes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,8 +16,8 @@ use vltava_types::{BrokerId, MetadataOffset, TopicPartition};
 use super::draft::Draft;
 use super::{Controller, ControllerConfig};
 use crate::balancer::{
-    BalancerRecord, Basis, BrokerState, Condition, FailedLog, Mode, Obstacle, Plan, Purpose, Reason, Rebalance,
-    Settings, Survey,
+    BalancerRecord, Basis, BrokerState, Condition, FailedLog, LeaderRacks, Mode, Obstacle, Plan, Purpose, Reason,
+    Rebalance, Settings, Survey,
 };
 use crate::configs::Configs;
 use crate::features::BALANCER_VERSION;
@@ -85,6 +86,11 @@ impl Balancing {
         (self.awaited_reports, self.plan) = ((offset, now_ms.saturating_add(REPORT_WAIT_MS)), None);
     }
 
+    /// Whether no broker's condition has changed lately.
+    const fn is_stable(&self, settings: &Settings, now_ms: i64) -> bool {
+        now_ms.saturating_sub(self.changed_ms) >= settings.interval_ms
+    }
+
     fn has_lasting_imbalance(&self, now_ms: i64) -> bool {
         self.uneven_since_ms.values().any(|since_ms| now_ms.saturating_sub(*since_ms) >= ADVICE_DELAY_MS)
     }
@@ -130,7 +136,7 @@ impl Controller {
         balancing.plan = Some(plan);
     }
 
-    /// Ends and starts moves, and replaces a dead voter.
+    /// Ends and starts moves, and moves a vote.
     pub(super) fn balance_replicas(&mut self, image: &ClusterImage, now_ms: i64) -> Vec<MetadataRecord> {
         if BALANCER_VERSION.level(image) < 1 {
             return vec![];
@@ -161,14 +167,14 @@ impl Controller {
             vacancies::on_filled(&mut draft, &basis.purpose.joining);
         }
         if settings.mode == Mode::Continuous && basis.purpose.repairs {
-            self.replace_dead_voter(image, &settings, now_ms).into_iter().for_each(|record| draft.push(record));
+            self.move_vote(image, &settings, now_ms).into_iter().for_each(|record| draft.push(record));
         }
         draft.into_records()
     }
 
     fn basis(&self, image: &ClusterImage, now_ms: i64) -> Basis {
         let (settings, conditions) = (self.config.balancer_settings(image), self.balancing.conditions.clone());
-        let is_stable = now_ms.saturating_sub(self.balancing.changed_ms) >= settings.interval_ms;
+        let is_stable = self.balancing.is_stable(&settings, now_ms);
         let purpose = match settings.mode {
             Mode::Continuous => self.unasked_purpose(image, &conditions, is_stable),
             Mode::Advise if !is_requested(image) => {
@@ -230,13 +236,28 @@ impl Controller {
         let reports = basis.conditions.keys().filter_map(|id| Some((*id, self.sessions.load(image, *id)?.clone())));
         let (offline, reports) = (offline.collect(), reports.collect());
         let failed_copies = self.balancing.failed_copies.clone();
-        Survey { image: image.clone(), basis, reports, offline, failed_copies }
+        Survey {
+            image: image.clone(),
+            basis,
+            leader_racks: self.config.leader_racks(image),
+            reports,
+            offline,
+            failed_copies,
+        }
     }
 }
 
 impl ControllerConfig {
     pub(super) fn balancer_settings(&self, image: &ClusterImage) -> Settings {
-        Settings::read(&Configs { image, broker_id: BrokerId::NONE, properties: &self.balancer_properties })
+        Settings::read(&self.balancer_configs(image))
+    }
+
+    fn leader_racks(&self, image: &ClusterImage) -> LeaderRacks {
+        LeaderRacks::read(&self.balancer_configs(image))
+    }
+
+    fn balancer_configs<'a>(&'a self, image: &'a ClusterImage) -> Configs<'a> {
+        Configs { image, broker_id: BrokerId::NONE, properties: &self.balancer_properties }
     }
 }
 

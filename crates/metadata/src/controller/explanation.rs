@@ -9,7 +9,7 @@ use vltava_types::{BrokerId, TopicPartition};
 use super::brokers::start_of;
 use super::draft::Draft;
 use super::handover::is_handover;
-use super::{Controller, ControllerRequest, unclean_leaders};
+use super::{Controller, ControllerRequest, VoterChange, unclean_leaders};
 use crate::balancer::{BalancerRecord, Reason};
 use crate::events::{BrokerEvent, Cause, Change, Coalescer, Fencing, Lag, PartitionEvent, Start};
 use crate::image::{ClusterImage, PartitionImage};
@@ -148,8 +148,10 @@ impl Controller {
                 Some((*broker_id, BrokerEvent::StateChanged(*state)))
             }
             (MetadataRecord::Voters { voters }, Trigger::Tick) => {
-                let dead = image.voters.iter().find(|voter| !voters.contains(voter))?;
-                Some((*dead, BrokerEvent::VoterReplaced { voters: voters.clone() }))
+                let voters = BTreeSet::from_iter(voters.iter().copied());
+                let former = *VoterChange::current_voters(image, &self.quorum).difference(&voters).next()?;
+                let is_dead = !image.is_unfenced(former);
+                Some((former, BrokerEvent::VoterReplaced { voters: Vec::from_iter(voters), is_dead }))
             }
             _ => None,
         }

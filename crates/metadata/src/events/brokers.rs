@@ -15,6 +15,7 @@ const STOPPED: EventKind = EventKind::info("broker-stopped", Category::Cluster);
 const UNREGISTERED: EventKind = EventKind::info("broker-unregistered", Category::Cluster);
 const STATE_CHANGED: EventKind = EventKind::info("broker-state-changed", Category::Cluster);
 const VOTER_REPLACED: EventKind = EventKind::warning("voter-replaced", Category::Cluster);
+const VOTE_MOVED: EventKind = EventKind::info("vote-moved", Category::Cluster);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum BrokerEvent {
@@ -28,6 +29,8 @@ pub(crate) enum BrokerEvent {
     StateChanged(Option<BrokerState>),
     VoterReplaced {
         voters: Vec<BrokerId>,
+        /// Otherwise its rack has too many voters.
+        is_dead: bool,
     },
 }
 
@@ -97,11 +100,14 @@ impl BrokerEvent {
                 };
                 event(STATE_CHANGED, text).with_detail("state", state)
             }
-            Self::VoterReplaced { voters } => {
+            Self::VoterReplaced { voters, is_dead } => {
                 let voters = ids(&voters);
-                let message =
-                    format!("the balancer replaces voter {broker_id}, which is dead; the voters will be {voters}");
-                Event::new(VOTER_REPLACED, message).with_brokers([broker_id]).with_detail("voters", voters)
+                let (kind, action) = match is_dead {
+                    true => (VOTER_REPLACED, format!("replaces voter {broker_id}, which is dead")),
+                    false => (VOTE_MOVED, format!("moves the vote of node {broker_id} to a rack with fewer voters")),
+                };
+                let message = format!("the balancer {action}; the voters will be {voters}");
+                Event::new(kind, message).with_brokers([broker_id]).with_detail("voters", voters)
             }
         }
     }

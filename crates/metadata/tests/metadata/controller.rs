@@ -16,4 +16,5 @@ mod properties;
 mod remote;
 mod rules;
 mod topics;
+mod votes;
 mod world;

@@ -1,5 +1,6 @@
 //! Runs the balancer's planner off the controller's thread, so that a plan delays no heartbeat.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -54,8 +55,13 @@ pub(crate) fn log(image: &ClusterImage, records: &[MetadataRecord]) {
                 info!(topic, partition, reason, ?copies_to, "the balancer moves a partition");
             }
             MetadataRecord::Voters { voters } => {
-                let voters = Vec::from_iter(voters.iter().map(|id| id.value()));
-                warn!(?voters, "the balancer replaces a dead voter");
+                let is_spreading = image.voters.iter().any(|id| !voters.contains(id) && image.is_unfenced(*id));
+                let voters = Vec::from_iter(BTreeSet::from_iter(voters.iter().map(|id| id.value())));
+                if is_spreading {
+                    info!(?voters, "the balancer spreads the voters over the racks");
+                } else {
+                    warn!(?voters, "the balancer replaces a dead voter");
+                }
             }
             _ => {}
         }

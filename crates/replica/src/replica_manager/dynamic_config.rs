@@ -6,7 +6,9 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use vltava_config::BrokerConfig;
 use vltava_metadata::ClusterImage;
-use vltava_metadata::balancer::{CORDONED_LOG_DIRS, DEFAULT_THROTTLE, Reason, THROTTLE, is_cordoned};
+use vltava_metadata::balancer::{
+    CORDONED_LOG_DIRS, DEFAULT_THROTTLE, LimitCause, MoveLimit, Reason, THROTTLE, is_cordoned,
+};
 use vltava_metadata::configs::Configs;
 use vltava_metadata::recovery::CLEANUP_PAUSED_UNTIL;
 use vltava_types::{BrokerId, TimestampMs};
@@ -47,10 +49,20 @@ impl DynamicConfig {
 
     /// The bytes per second that this broker may copy for the balancer's moves.
     pub fn balancer_rate(&self) -> u64 {
+        self.move_limit().bytes_per_second
+    }
+
+    /// [`DynamicConfig::balancer_rate`] with its cause.
+    pub fn move_limit(&self) -> MoveLimit {
         let image = self.applied.borrow().clone();
         let limit = image.balancer.requested_throttle().unwrap_or_else(|| self.rate(THROTTLE));
         let is_repairing = image.balancer.moves.values().any(|own| own.reason == Reason::Repair);
-        if is_repairing || limit > DEFAULT_THROTTLE { limit } else { limit.min(self.move_pace.bytes_per_second()) }
+        let paced = self.move_pace.bytes_per_second();
+        if is_repairing || limit > DEFAULT_THROTTLE || limit <= paced {
+            return MoveLimit { bytes_per_second: limit, cause: LimitCause::Throttle };
+        }
+        let cause = if self.move_pace.is_yielding() { LimitCause::Producers } else { LimitCause::RampUp };
+        MoveLimit { bytes_per_second: paced, cause }
     }
 
     /// Whether `cordoned.log.dirs` covers a log directory.

@@ -121,6 +121,8 @@ fn lasting_obstacle(obstacle: &Obstacle, status: &Status, facts: &Facts) -> Opti
         (Severity::Warning, "the balancer cannot rebuild lost replicas")
     } else if is_for(Reason::Drain) {
         (Severity::Warning, "a drain cannot complete")
+    } else if is_for(Reason::Leaders) {
+        (Severity::Warning, "a leader rack cannot lead")
     } else if is_for(Reason::FullDisk) {
         (Severity::Note, "a disk is nearly full")
     } else {

@@ -138,7 +138,8 @@ fn best_step<R: Ord>(
     (0..samples).find_map(|sample| {
         // Every sample spans all topics, and each step begins with another one.
         let sample = hosted.iter().skip((sample + layout.steps() as usize) % samples).step_by(samples);
-        let ranked = sample.filter(|it| layout.may_move(**it, from, to)).filter_map(|&partition| {
+        let movable = sample.filter(|it| layout.may_move(**it, from, to) && layout.keeps_leader_rack(**it, from, to));
+        let ranked = movable.filter_map(|&partition| {
             let rank = (layout.noise(Choice::Partition, partition), rank(partition)?);
             Some((rank, partition, layout.place(partition, to, percent)?))
         });

@@ -216,6 +216,13 @@ impl<'a> Layout<'a> {
             && self.rack_use(partition, to, from) <= self.rack_use(partition, from, from)
     }
 
+    /// Whether a partition still has a replica in its best leader rack after one has moved between two brokers.
+    pub(super) fn keeps_leader_rack(&self, partition: usize, from: usize, to: usize) -> bool {
+        let rank = |broker| self.cluster.leader_rank(partition, broker);
+        let staying = self.replicas[partition].iter().map(|replica| replica.broker).filter(|broker| *broker != from);
+        std::iter::once(to).chain(staying).any(|broker| rank(broker) <= rank(from))
+    }
+
     /// Whether a further step of this partition must wait for the next plan. See [`Goals::is_interruptible`].
     pub(super) fn is_deferred(&self, partition: usize) -> bool {
         self.goals.is_interruptible && self.first_reasons[partition] >= Some(Reason::Bytes)
@@ -283,6 +290,16 @@ impl<'a> Layout<'a> {
     pub(super) fn prefer(&mut self, partition: usize, leader: usize) {
         self.replicas[partition].sort_by_key(|replica| replica.broker != leader);
         self.on_changed(partition, Reason::Leaders);
+    }
+
+    /// Replicas in racks of the same rank keep their order.
+    pub(super) fn order_by_racks(&mut self, partition: usize) {
+        let cluster = self.cluster;
+        let rank = |replica: &Replica| cluster.leader_rank(partition, replica.broker);
+        if !self.replicas[partition].is_sorted_by_key(rank) {
+            self.replicas[partition].sort_by_key(rank);
+            self.on_changed(partition, Reason::Leaders);
+        }
     }
 
     /// A key that ranks the candidates of a choice before their merits do. It is the same for all of them, except in some

@@ -1,4 +1,7 @@
-//! Evens out the preferred leaders. That costs an election, and no copy.
+//! Chooses the preferred leaders. That costs an election, and no copy.
+//!
+//! The leader racks come first. Evening out passes a leadership only between racks of the same rank, which keeps the
+//! replicas in order. Neither goal can therefore undo the other.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -12,6 +15,15 @@ const BASE_WEIGHT: u64 = 64 << 10;
 const MAX_TRAFFIC: u64 = 1 << 40;
 
 type Weight = fn(&Layout<'_>, usize) -> u64;
+
+/// Orders all replicas by their topic's leader racks, so that an election finds the next rack when the first is down.
+pub(super) fn order_by_racks(layout: &mut Layout<'_>) {
+    for partition in 0..layout.replicas.len() {
+        if layout.is_free(partition) && !layout.is_exhausted() {
+            layout.order_by_racks(partition);
+        }
+    }
+}
 
 /// Evens out the number of each topic's leaders. It skips a topic with a partition that may not move: the others would
 /// make up for an operator's choice.
@@ -97,11 +109,10 @@ impl Leaders {
             // Within one topic, a chain may lead through brokers with as many leaders.
             let keeps_topic = move |to| self.is_one_topic || count(to) < count(from);
             let followers = layout.replicas[partition][1..].iter().map(|replica| replica.broker);
-            followers.filter(move |to| layout.is_active(*to) && keeps_topic(*to)).map(move |to| Pass {
-                partition,
-                from,
-                to,
-            })
+            let rank = move |broker| layout.cluster.leader_rank(partition, broker);
+            let allowed =
+                followers.filter(move |to| layout.is_active(*to) && rank(*to) == rank(from) && keeps_topic(*to));
+            allowed.map(move |to| Pass { partition, from, to })
         })
     }
 

@@ -142,10 +142,9 @@ fn best_target(
         let bytes = if layout.weight(partition) == 0 { 0 } else { load.bytes };
         let of_topic = layout.topic_count(layout.cluster.partitions[partition].topic, to);
         let evenness = (bytes / layout.byte_tolerance, of_topic, load.partitions.len(), bytes);
-        Some((
-            (layout.rack_use(partition, to, from), within_limit.is_none(), layout.noise(Choice::Target, to), evenness),
-            new,
-        ))
+        let (crowding, loses_leader_rack) =
+            (layout.rack_use(partition, to, from), !layout.keeps_leader_rack(partition, from, to));
+        Some(((crowding, within_limit.is_none(), loses_leader_rack, layout.noise(Choice::Target, to), evenness), new))
     });
     ranked.min_by_key(|(rank, _)| *rank).map(|(_, new)| new)
 }

@@ -20,6 +20,9 @@ pub(super) enum Blocker {
     Down(BrokerId),
     LastCopy,
     Unreported,
+    /// In another order than that of its leader racks.
+    Pinned,
+    OutsideLeaderRacks,
     /// With the partition's number of replicas.
     Shortage(Shortage, usize),
 }
@@ -128,6 +131,12 @@ impl<'a> Obstacles<'a> {
                 drain_command(&self.drains[&blocker])
             ),
             Blocker::Unreported => "no in-sync replica has reported its size; see `vltava doctor`".to_owned(),
+            Blocker::Pinned => {
+                "an operator's assignment outranks the leader racks; release it with `vltava balancer unpin`".to_owned()
+            }
+            Blocker::OutsideLeaderRacks => {
+                "no replica is in a leader rack; name more racks, or add replicas".to_owned()
+            }
             Blocker::Shortage(Shortage::Brokers, replicas) => {
                 let active = self.survey.basis.conditions.values().filter(|it| **it == Condition::Active).count();
                 let emptied = self.survey.basis.conditions.iter().find(|(_, it)| **it == Condition::Emptied);

@@ -1,7 +1,7 @@
 //! The broker configs of the balancer.
 
 use crate::configs::define::Importance::{High, Low, Medium};
-use crate::configs::define::{ConfigDef, int, long, unset_string};
+use crate::configs::define::{ConfigDef, int, list, long, unset_string};
 
 pub(super) const TABLE: &[ConfigDef] = &[
     long("vltava.balancer.dead.broker.timeout.ms", "900000", High)
@@ -14,6 +14,10 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .cluster_wide()
         .honoured()
         .doc("How often the balancer plans, and how long no broker must change before it fills a broker or restores a spread."),
+    list("vltava.balancer.leader.racks", "", Medium)
+        .cluster_wide()
+        .honoured()
+        .doc("The racks that should lead, the most preferred first. The default of the topic config vltava.leader.racks."),
     int("vltava.balancer.max.disk.percent", "80", Medium)
         .between(10, 100)
         .cluster_wide()

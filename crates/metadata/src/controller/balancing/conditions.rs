@@ -1,4 +1,4 @@
-//! Judges the brokers' conditions from the image, their sessions and their reports, and replaces dead voters.
+//! Judges the brokers' conditions from the image, their sessions and their reports.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,6 @@ use crate::controller::brokers::check_broker_epoch;
 use crate::controller::draft::MAX_ABSENCE_MS;
 use crate::controller::{Controller, ControllerError, Decision, VoterChange};
 use crate::image::ClusterImage;
-use crate::record::MetadataRecord;
 
 /// How long the report of a spare controller is valid.
 const SPARE_EXPIRY_MS: i64 = 10_000;
@@ -94,31 +93,6 @@ impl Controller {
         let (offset, until_ms) = self.balancing.awaited_reports;
         let is_behind = |id| self.sessions.load(image, id).is_none_or(|report| report.applied < offset);
         now_ms < until_ms && image.live_brokers().any(|broker| is_behind(broker.broker_id))
-    }
-
-    /// Gives a dead voter's place to a running node with the controller role. Prefers a rack with few voters.
-    pub(super) fn replace_dead_voter(
-        &self,
-        image: &ClusterImage,
-        settings: &Settings,
-        now_ms: i64,
-    ) -> Option<MetadataRecord> {
-        let mut voters = VoterChange::current_voters(image, &self.quorum);
-        let mut silent = self.balancing.silent_since_ms.iter();
-        let (&dead, _) = silent.find(|(_, at_ms)| now_ms.saturating_sub(**at_ms) >= settings.dead_broker_timeout_ms)?;
-        voters.remove(&dead);
-        let rack = |id: &BrokerId| image.broker(*id).and_then(|broker| broker.rack.as_deref());
-        let spares = self.quorum.iter().filter(|(id, member)| {
-            let is_controller = self.balancing.spare_reported_ms.contains_key(id)
-                || (image.is_unfenced(**id) && self.sessions.load(image, **id).is_some_and(|it| it.is_controller));
-            let is_available = !image.balancer.brokers.contains_key(id);
-            is_controller && is_available && member.is_live && member.is_caught_up && !voters.contains(id)
-        });
-        let spare =
-            spares.map(|(id, _)| *id).min_by_key(|id| voters.iter().filter(|it| rack(it) == rack(id)).count())?;
-        voters.insert(spare);
-        let is_possible = VoterChange::check_enabled(image).and(VoterChange::check_majority(&voters, &self.quorum));
-        is_possible.is_ok().then(|| MetadataRecord::Voters { voters: voters.into_iter().collect() })
     }
 }
 

@@ -1,5 +1,7 @@
 //! Starts the plan's moves as reassignments, and ends or cancels those in progress.
 
+use std::collections::BTreeSet;
+
 use vltava_types::{BrokerId, TopicPartition};
 
 use super::{Balancing, set_vacancy, vacancies};
@@ -33,6 +35,10 @@ pub(super) struct Progress {
     began_ms: i64,
     least_remaining_bytes: u64,
     advanced_ms: i64,
+    /// When the current window of [`MIN_RATE_WINDOW_MS`] began, and the bytes that were copied by then.
+    window: (i64, u64),
+    /// What was copied in the previous window, including what producers have added.
+    pub recent_bytes_per_second: Option<u64>,
 }
 
 /// Records that an operator has chosen a partition's replicas, or has cancelled its reassignment.
@@ -107,7 +113,8 @@ impl Balancing {
                 let remaining = bytes - copied_bytes;
                 // A new controller knows no size until the brokers report, and zero would stay the least remainder.
                 if bytes > 0 {
-                    self.progress.entry(id).or_insert(Progress::new(remaining, now_ms)).update(remaining, now_ms);
+                    let progress = self.progress.entry(id).or_insert(Progress::new(remaining, copied_bytes, now_ms));
+                    progress.update(remaining, copied_bytes, now_ms);
                 }
             }
         }
@@ -187,16 +194,24 @@ impl Balancing {
 }
 
 impl Progress {
-    const fn new(remaining_bytes: u64, now_ms: i64) -> Self {
+    const fn new(remaining_bytes: u64, copied_bytes: u64, now_ms: i64) -> Self {
         Self {
             first_remaining_bytes: remaining_bytes,
             began_ms: now_ms,
             least_remaining_bytes: remaining_bytes,
             advanced_ms: now_ms,
+            window: (now_ms, copied_bytes),
+            recent_bytes_per_second: None,
         }
     }
 
-    const fn update(&mut self, remaining_bytes: u64, now_ms: i64) {
+    const fn update(&mut self, remaining_bytes: u64, copied_bytes: u64, now_ms: i64) {
+        let (began_ms, copied_before) = self.window;
+        if now_ms - began_ms >= MIN_RATE_WINDOW_MS {
+            let copied = copied_bytes.saturating_sub(copied_before);
+            self.recent_bytes_per_second = Some(copied.saturating_mul(1000) / (now_ms - began_ms).unsigned_abs());
+            self.window = (now_ms, copied_bytes);
+        }
         if remaining_bytes < self.least_remaining_bytes {
             (self.least_remaining_bytes, self.advanced_ms) = (remaining_bytes, now_ms);
         }
@@ -249,6 +264,13 @@ pub(super) fn measure(draft: &Draft<'_>, id: TopicPartition, own: &OwnMove) -> (
         }
     });
     (size.saturating_mul(own.directories.len() as u64), copied.fold(0, u64::saturating_add))
+}
+
+/// The brokers whose limit applies to a move: the leader, and those that copy between their log directories.
+pub(super) fn senders(draft: &Draft<'_>, id: TopicPartition, own: &OwnMove) -> BTreeSet<BrokerId> {
+    let partition = partition_of(&draft.image, id);
+    let sender = |broker| if is_copied_from_leader(partition, own, broker) { partition.leader } else { Some(broker) };
+    copies_in_progress(draft, id, partition, own).filter_map(sender).collect()
 }
 
 fn measure_one(draft: &Draft<'_>, id: TopicPartition, broker: BrokerId) -> u64 {

@@ -1,10 +1,15 @@
 //! What the balancer is doing, for operators and metrics.
 
+use std::collections::BTreeMap;
+
 use vltava_types::{BrokerId, TopicPartition};
 
 use super::is_requested;
-use super::moves::{measure, obstacle, partition_of};
-use crate::balancer::{BrokerStatus, Condition, DirectoryLoad, Mode, MoveStatus, OwnMove, Settings, Status, THROTTLE};
+use super::moves::{measure, obstacle, partition_of, senders};
+use crate::balancer::{
+    BrokerStatus, Condition, DirectoryLoad, LimitCause, Mode, MoveLimit, MoveStatus, OwnMove, Settings, Status,
+    THROTTLE,
+};
 use crate::controller::Controller;
 use crate::controller::draft::Draft;
 use crate::features::BALANCER_VERSION;
@@ -35,6 +40,8 @@ impl Controller {
         let remaining_ms = remaining_bytes.saturating_mul(1000).checked_div(rates.fold(0, u64::saturating_add));
         let remaining_ms = remaining_ms.filter(|_| running.iter().all(|it| it.obstacle.is_none()));
         let conditions = self.conditions(image, &settings, now_ms).into_iter();
+        let mut obstacles = plan.map(|plan| plan.obstacles.clone()).unwrap_or_default();
+        obstacles.extend(self.config.leader_racks(image).obstacles(image, settings.mode));
         Status {
             mode: settings.mode,
             is_paused: image.balancer.is_paused,
@@ -47,9 +54,27 @@ impl Controller {
             advised_moves: advice.map_or(0, |plan| plan.moves.len() as u64)
                 + lasting.map_or(0, |it| it.imbalance.moves),
             remaining_ms,
-            obstacles: plan.map(|plan| plan.obstacles.clone()).unwrap_or_default(),
+            obstacles,
             completed_moves: self.balancing.completed_moves,
+            limits: self.limits(&draft),
         }
+    }
+
+    /// What limits each broker that sends for a move.
+    fn limits(&self, draft: &Draft<'_>) -> Vec<String> {
+        // By sender. A broker has no rate until all its moves are measured.
+        let mut rates: BTreeMap<BrokerId, Option<u64>> = BTreeMap::new();
+        for (&id, own) in draft.image.balancer.moves.iter().filter(|(id, _)| obstacle(draft, **id).is_none()) {
+            let rate = self.balancing.progress.get(&id).and_then(|progress| progress.recent_bytes_per_second);
+            for sender in senders(draft, id, own) {
+                let sum = rates.entry(sender).or_insert(Some(0));
+                *sum = sum.zip(rate).map(|(sum, rate)| sum.saturating_add(rate));
+            }
+        }
+        let limits = rates
+            .into_iter()
+            .filter_map(|(id, rate)| Some(describe_limit(&draft.image, id, draft.load(id)?.move_limit?, rate)));
+        limits.collect()
     }
 
     fn move_status(&self, draft: &Draft<'_>, id: TopicPartition, own: &OwnMove, now_ms: i64) -> MoveStatus {
@@ -94,4 +119,28 @@ impl Controller {
             dead_in_ms: self.dead_in_ms(broker_id, settings, now_ms).filter(|_| condition == Condition::Down),
         }
     }
+}
+
+/// `rate` is what the broker has lately sent, in bytes per second.
+fn describe_limit(image: &ClusterImage, id: BrokerId, limit: MoveLimit, rate: Option<u64>) -> String {
+    // Under a lower limit, the pause after one large batch can outlast the window in which the rate is measured.
+    let is_measurable = limit.bytes_per_second >= 1 << 20;
+    let cause = match (limit.cause, rate) {
+        (LimitCause::RampUp, _) => "it speeds up while its produce latency allows".to_owned(),
+        (LimitCause::Producers, _) => "it has slowed down, because its produce latency rose".to_owned(),
+        // The rate is some seconds old, and may be from the end of the ramp-up.
+        (LimitCause::Throttle, Some(rate)) if rate < limit.bytes_per_second / 3 && is_measurable => {
+            format!("disks, the network or replication throttles allow only {}", per_second(rate))
+        }
+        (LimitCause::Throttle, _) if image.balancer.requested_throttle().is_some() => {
+            "that is the throttle of the rebalance".to_owned()
+        }
+        (LimitCause::Throttle, _) => format!("that is {THROTTLE}"),
+    };
+    format!("broker {id} may send {}: {cause}", per_second(limit.bytes_per_second))
+}
+
+fn per_second(bytes: u64) -> String {
+    let (unit, name) = if bytes < 1 << 20 { (1 << 10, "KiB") } else { (1 << 20, "MiB") };
+    format!("{:.1} {name}/s", bytes as f64 / f64::from(unit))
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use vltava_metadata::balancer::{
-    BalancerReply, BalancerRequest, BrokerState, Condition, DirectoryLoad, LoadReport, Mode, Reason, Rebalance,
-    ReplicaLoad, Status,
+    BalancerReply, BalancerRequest, BrokerState, Condition, DirectoryLoad, LimitCause, LoadReport, Mode, MoveLimit,
+    Reason, Rebalance, ReplicaLoad, Status,
 };
 use vltava_metadata::controller::{ControllerConfig, ControllerRequest, ControllerResponse, QuorumMember};
 use vltava_metadata::features::{
@@ -49,6 +49,7 @@ pub fn report(world: &mut World, size: impl Fn(usize) -> u64, full: Option<Broke
             is_controller: true,
             cordoned: String::new(),
             directories: vec![directory],
+            move_limit: Some(MoveLimit { bytes_per_second: 100 << 20, cause: LimitCause::Throttle }),
         }));
     }
 }
@@ -233,6 +234,79 @@ fn a_topic_that_was_created_during_a_restart_gets_its_leaders_spread() {
         [1, 2, 3].map(|id| partitions.iter().filter(|it| it.replicas[0] == BrokerId(id)).count())
     };
     assert_eq!([preferred("t"), preferred("manual")], [[2, 2, 2], [2, 0, 0]]);
+}
+
+/// The racks of each partition's replicas, and that of its leader.
+fn racks(world: &World, topic: &str) -> BTreeSet<String> {
+    let rack = |id: &BrokerId| world.image.brokers[id].rack.as_deref().expect("a rack");
+    let partitions = world.image.topic_by_name(topic).expect("a topic").partitions.iter();
+    partitions
+        .map(|it| {
+            format!("{} {}", String::from_iter(it.replicas.iter().map(rack)), rack(&it.leader.expect("a leader")))
+        })
+        .collect()
+}
+
+#[test]
+fn leader_racks_order_all_replicas_that_are_not_pinned() {
+    let mut world =
+        world("up 1@a 2@b 3@c 4@a 5@b 6@c; create t 12x3; create own 6x3; create exempt 6x3; create manual on=1,2,3");
+    world.run("config brokers vltava.balancer.leader.racks=c,b");
+    world.run("config topic:own vltava.leader.racks=b,a");
+    world.run("config topic:exempt vltava.leader.racks=");
+    replicate(&mut world, 90);
+    let only = |racks: &str| BTreeSet::from([racks.to_owned()]);
+    assert_eq!(["t", "own", "manual"].map(|topic| racks(&world, topic)), ["cba c", "bac b", "abc a"].map(only));
+    let led = |world: &World, topic| {
+        let partitions = &world.image.topic_by_name(topic).unwrap().partitions;
+        [1, 2, 3, 4, 5, 6].map(|id| partitions.iter().filter(|it| it.leader == Some(BrokerId(id))).count())
+    };
+    assert_eq!([led(&world, "t"), led(&world, "exempt")], [[0, 0, 6, 0, 0, 6], [1; 6]]);
+    assert_obstacle(&mut world, "vltava balancer unpin");
+
+    // The election alone finds the second rack.
+    world.run("down 3");
+    world.run("down 6");
+    assert_eq!(racks(&world, "t"), only("cba b"));
+    assert!(status(&mut world).obstacles.iter().all(|obstacle| !obstacle.is_lasting));
+    let completed = status(&mut world).completed_moves;
+    world.run("up 3@c 6@c");
+    replicate(&mut world, 330);
+    assert_eq!((racks(&world, "t"), status(&mut world).completed_moves), (only("cba c"), completed));
+}
+
+#[test]
+fn neither_a_drain_nor_a_new_broker_takes_a_partition_out_of_its_leader_rack() {
+    let mut world = world("config brokers vltava.balancer.leader.racks=a; up 1@a 2@a; create t 12x1; up 3@b");
+    set(&mut world, 1, Some(BrokerState::Draining { max_moves: 20 }));
+    replicate(&mut world, 90);
+    assert_eq!(counts(&world), [0, 12, 0]);
+}
+
+#[test]
+fn leader_racks_without_effect_are_reported() {
+    let mut world = world("up 1@a 2@b; create t 2x1; config topic:t vltava.leader.racks=A,b");
+    let unknown =
+        r#"no broker has the rack "A", which is named in vltava.leader.racks of topic t; the brokers' racks are a, b"#;
+    assert_obstacle(&mut world, unknown);
+    replicate(&mut world, 40);
+    assert_obstacle(&mut world, "no replica is in a leader rack");
+    world.run("config brokers vltava.balancer.mode=off");
+    replicate(&mut world, 2);
+    assert_obstacle(&mut world, unknown);
+    assert_obstacle(&mut world, "vltava.balancer.mode is off");
+}
+
+#[test]
+fn the_status_says_what_limits_the_senders_of_a_drain() {
+    let mut world = world("up 1 2 3; create t on=1,2");
+    assert_eq!(status(&mut world).limits, [""; 0]);
+    set(&mut world, 2, Some(BrokerState::Draining { max_moves: 20 }));
+    wait(&mut world, 3);
+    let limit = |cause| [format!("broker 1 may send 100.0 MiB/s: {cause}")];
+    assert_eq!(status(&mut world).limits, limit("that is vltava.balancer.throttle.bytes.per.second"));
+    wait(&mut world, 5);
+    assert_eq!(status(&mut world).limits, limit("disks, the network or replication throttles allow only 0.0 KiB/s"));
 }
 
 #[test]

@@ -189,6 +189,34 @@ fn the_outage_of_a_rack_is_repaired_and_undone() {
 }
 
 #[test]
+fn leader_racks_settle_without_a_copy_and_outlast_a_new_broker_and_a_rebalance() {
+    let mut model = Model::new(RACKS);
+    let check = |model: &mut Model| {
+        model.pass(HOUR / 2, 30);
+        let (image, completed) = (model.world.image.clone(), status(&mut model.world).completed_moves);
+        for (id, partition) in image.partitions() {
+            let racks = partition.replicas.iter().map(|id| image.brokers[id].rack.as_deref().unwrap());
+            assert_eq!(
+                (String::from_iter(racks), partition.leader),
+                ("bac".to_owned(), Some(partition.replicas[0])),
+                "{id:?}"
+            );
+        }
+        model.pass(2 * DAY, HOUR);
+        assert_eq!(status(&mut model.world).completed_moves, completed);
+    };
+    model.world.run("config brokers vltava.balancer.leader.racks=b,a");
+    check(&mut model);
+    assert_eq!(model.copied_bytes, 0);
+    model.world.run("up 7@b");
+    check(&mut model);
+    let rebalance = Rebalance { excluded: vec![], bytes_per_second: 1 << 20, max_moves: 20 };
+    ask(&mut model.world, BalancerRequest::SetRebalance(Some(rebalance)));
+    check(&mut model);
+    assert!(!status(&mut model.world).is_rebalancing);
+}
+
+#[test]
 fn an_imbalance_becomes_advice_after_hours_and_moves_on_request() {
     let mut model = Model::new(NO_RACKS);
     model.size = |topic, partition, _| GIB * if topic == "orders" && partition % 5 == 0 { 40 } else { 4 };

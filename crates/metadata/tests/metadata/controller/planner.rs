@@ -253,6 +253,34 @@ fn moves_end_although_each_plan_is_replaced_after_its_first_moves() {
 }
 
 #[test]
+fn leader_racks_are_reached_and_no_other_goal_undoes_them() {
+    for seed in seeds(40) {
+        let dice = &mut Dice(seed);
+        let (brokers, partitions) = (4 + dice.below(5), 10 + dice.below(20));
+        let mut cluster = random_cluster(dice, brokers, partitions);
+        // No broker has the rack 3.
+        let racks = Vec::from_iter((0..=dice.below(3)).map(|_| dice.below(4).to_string()));
+        cluster.leader_racks.insert(0, racks.clone());
+        let goals = Goals { is_interruptible: true, is_thorough: false, evens_replicas: seed % 2 == 0, ..GOALS };
+        let has_ended = (0..partitions * 4).any(|_| {
+            let mut outcome = plan(&cluster, &goals);
+            let is_free = |index: usize| cluster.partitions[index].mobility == Mobility::Free;
+            assert!(outcome.moves.iter().all(|it| is_free(it.partition) || it.reason.is_urgent()), "seed {seed}");
+            outcome.moves.truncate(1 + dice.below(3));
+            cluster = carry_out(&cluster, &outcome);
+            outcome.moves.is_empty()
+        });
+        assert!(has_ended, "seed {seed}");
+        for partition in cluster.partitions.iter().filter(|it| it.topic == 0 && it.mobility == Mobility::Free) {
+            let brokers = partition.replicas.iter().map(|replica| &cluster.brokers[replica.broker]);
+            let rank = |broker: &Broker| racks.iter().position(|it| Some(it) == broker.rack.as_ref()).unwrap_or(9);
+            let is_stuck = brokers.clone().any(|broker| broker.role != Role::Active);
+            assert!(is_stuck || brokers.is_sorted_by_key(rank), "seed {seed}: {partition:?}");
+        }
+    }
+}
+
+#[test]
 fn racks_of_unequal_size_are_even_within() {
     let broker = |rack: &str| Broker { rack: Some(rack.to_owned()), role: Role::Active, disks: vec![Disk::UNLIMITED] };
     let partition = |index: usize| Partition {
@@ -263,8 +291,11 @@ fn racks_of_unequal_size_are_even_within() {
         mobility: Mobility::Free,
         assigned: vec![],
     };
-    let cluster =
-        Cluster { brokers: ["a", "b", "b", "b"].map(broker).to_vec(), partitions: (0..60).map(partition).collect() };
+    let cluster = Cluster {
+        brokers: ["a", "b", "b", "b"].map(broker).to_vec(),
+        partitions: (0..60).map(partition).collect(),
+        ..Cluster::default()
+    };
     let layout = layout_of(&carry_out(&cluster, &plan(&cluster, &GOALS)));
     let bytes = [1, 2, 3].map(|broker| bytes_on(&cluster, &layout, broker));
     let mean = (bytes_on(&cluster, &layout, 0) + bytes.iter().sum::<u64>()) / 4;
@@ -285,7 +316,8 @@ fn a_new_broker_is_filled_cheaply_from_brokers_with_hundreds_of_replicas() {
         assigned: vec![],
     };
     let broker = Broker { rack: None, role: Role::Active, disks: vec![Disk::UNLIMITED] };
-    let cluster = Cluster { brokers: vec![broker; 4], partitions: (0..900).map(partition).collect() };
+    let cluster =
+        Cluster { brokers: vec![broker; 4], partitions: (0..900).map(partition).collect(), ..Cluster::default() };
     let outcome = plan(&cluster, &GOALS);
     let layout = layout_of(&carry_out(&cluster, &outcome));
     let bytes = [0, 1, 2, 3].map(|broker| bytes_on(&cluster, &layout, broker));
@@ -310,7 +342,8 @@ fn a_disk_that_other_files_fill_on_all_brokers_neither_stops_moves_nor_causes_an
         let total_bytes = total_gib << 30;
         let disk = Disk { total_bytes, available_bytes: total_bytes / 100 * (100 - used_percent), ..Disk::UNLIMITED };
         let broker = Broker { rack: None, role: Role::Active, disks: vec![disk] };
-        let cluster = Cluster { brokers: vec![broker; 3], partitions: (0..6).map(partition).collect() };
+        let cluster =
+            Cluster { brokers: vec![broker; 3], partitions: (0..6).map(partition).collect(), ..Cluster::default() };
         let outcome = plan(&cluster, &GOALS);
         let reasons = Vec::from_iter(outcome.moves.iter().map(|it| it.reason));
         assert_eq!(

@@ -16,9 +16,10 @@ use vltava_metadata::features::BALANCER_VERSION;
 use vltava_types::{DirectoryId, Offset, TopicPartition};
 
 use crate::disk::Disk;
-use crate::move_pace::{self, Pace, SharedPace};
+use crate::move_pace::{self, Pace};
 use crate::replica_manager::disks::log_dirs::LogDirs;
 use crate::replica_manager::disks::moves::LogMover;
+use crate::replica_manager::dynamic_config::DynamicConfig;
 use crate::replica_manager::hosted_partitions::HostedPartitions;
 use crate::replica_manager::local_broker::LocalBroker;
 
@@ -47,7 +48,7 @@ pub(crate) struct LoadReporter {
     removed: Vec<(Instant, DirectoryId, u64)>,
     /// The moves between directories that this has started.
     relocating: BTreeSet<TopicPartition>,
-    shared_pace: Arc<SharedPace>,
+    dynamic_config: DynamicConfig,
     pace: Pace,
     paced_at: Instant,
     /// What producers had written to each moving partition by then.
@@ -70,7 +71,7 @@ impl LoadReporter {
         log_dirs: &Arc<LogDirs>,
         partitions: &Arc<HostedPartitions>,
         mover: &Arc<LogMover>,
-        shared_pace: &Arc<SharedPace>,
+        dynamic_config: &DynamicConfig,
     ) -> Self {
         Self {
             broker: Arc::clone(broker),
@@ -81,7 +82,7 @@ impl LoadReporter {
             replicas: BTreeMap::new(),
             removed: vec![],
             relocating: BTreeSet::new(),
-            shared_pace: Arc::clone(shared_pace),
+            dynamic_config: dynamic_config.clone(),
             pace: Pace::default(),
             paced_at: Instant::now(),
             produced_bytes: BTreeMap::new(),
@@ -120,7 +121,7 @@ impl LoadReporter {
         let before = std::mem::replace(&mut self.produced_bytes, produced.collect());
         let written = before.iter().filter_map(|(id, before)| self.produced_bytes.get(id)?.checked_sub(*before));
         let written = written.sum::<u64>() as f64 / elapsed.as_secs_f64();
-        self.shared_pace.adjust(&mut self.pace, !image.balancer.moves.is_empty(), written as u64);
+        self.dynamic_config.move_pace.adjust(&mut self.pace, !image.balancer.moves.is_empty(), written as u64);
         self.paced_at = Instant::now();
     }
 
@@ -199,6 +200,7 @@ impl LoadReporter {
             is_controller: config.roles.controller,
             cordoned: config.properties.get(CORDONED_LOG_DIRS).cloned().unwrap_or_default(),
             directories: self.log_dirs.healthy_disks().map(|disk| self.directory(disk)).collect(),
+            move_limit: Some(self.dynamic_config.move_limit()),
         };
         (self, report)
     }
