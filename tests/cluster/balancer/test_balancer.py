@@ -20,6 +20,7 @@ from harness.balancing import (
     status,
     wait_settled,
 )
+from harness.commands import run_vltava
 from harness.history import EAGER, RunningProducer, check, read_all
 from harness.kafka import java_command
 from harness.log_files import assert_replicas_identical, partition_directory
@@ -39,7 +40,7 @@ PROMPT = {
 }
 
 
-def add_node(cluster: Cluster, node_id: int, roles: str = "broker") -> Broker:
+def add_node(cluster: Cluster, node_id: int, roles: str = "broker", rack: str | None = None) -> Broker:
     """Starts a node that does not vote."""
     client_port, peer_port = free_ports(2)
     home = cluster.directory / f"node-{node_id}"
@@ -50,6 +51,7 @@ def add_node(cluster: Cluster, node_id: int, roles: str = "broker") -> Broker:
         "listeners": ",".join(listeners[role] for role in roles.split(",")),
         "log.dirs": str(home / "data"),
         "vltava.http.listener": "",
+        **({"broker.rack": rack} if rack else {}),
     }
     if "controller" in roles:
         voters = settings.pop("controller.quorum.voters").split(",")
@@ -223,6 +225,39 @@ def test_a_dead_voter_is_replaced_only_by_a_spare_controller(make_cluster, roles
     # Nodes 2 and 5 are a majority only of the new voters.
     configure(cluster, mode="off")
     kill(cluster, cluster.broker(1))
+    create_topic(cluster, TOPIC, replicas=2)
+
+
+@pytest.mark.long
+def test_a_vote_returns_to_its_rack_after_an_outage(make_cluster):
+    cluster = make_cluster(3, racks=["a", "b", "c"], **PROMPT, **REPLICATED)
+
+    def shell(*words):
+        return run_vltava(*words, "--bootstrap-server", cluster.bootstrap, code=None)
+
+    add_node(cluster, 4, "broker,controller", rack="a")
+    kill(cluster, cluster.broker(3))
+    wait_until_dead(cluster, 3)
+    wait_for("the spare to vote", lambda: voters(cluster) == {1, 2, 4}, 60)
+
+    # The next controller knows only from the metadata that the vote was moved.
+    configure(cluster, mode="advise", dead_broker_timeout_ms=900_000)
+    cluster.broker(3).start()
+    cluster.wait_ready()
+    controller = cluster.broker(cluster.controller())
+    controller.stop()
+    controller.start()
+    cluster.wait_ready()
+    warning = "the loss of rack a would stop the metadata quorum: it has 2 of 3 voters (1, 4)"
+    wait_for("the warning", lambda: warning in shell("doctor").stdout)
+    assert shell("brokers", "can-stop", "--rack", "a").returncode == 3
+
+    configure(cluster, mode="continuous")
+    wait_for("the vote to return", lambda: voters(cluster) == {1, 2, 3}, 60)
+    wait_for("the event", lambda: "moves the vote of node 4" in shell("events").stdout)
+    wait_for("a yes", lambda: shell("brokers", "can-stop", "--rack", "a").returncode == 0)
+    assert "the loss of rack" not in shell("doctor").stdout
+    kill(cluster, cluster.broker(1), cluster.broker(4))
     create_topic(cluster, TOPIC, replicas=2)
 
 
