@@ -191,6 +191,16 @@ fn broker_problems(replicas: &ReplicaManager) -> Vec<Problem> {
             "Check or replace the disk. The node's log names the directory.",
         ));
     }
+    for (follower, lag_ms) in replicas.delaying_followers() {
+        problems.push(Problem::warning(
+            format!("makes acks=all writes wait for follower {follower}, which stays about {} s behind", lag_ms / 1000),
+            format!(
+                "Check the bandwidth from this node to broker {follower}, then that broker's disk and CPU. Topics share \
+                 the link, so limit the busiest producers with a quota, or move replicas off broker {follower}. See \
+                 docs/operate/doctor.md#a-slow-follower."
+            ),
+        ));
+    }
     if replicas.clock().is_unchecked() {
         problems.push(Problem::warning(
             "cannot read another node's clock, so it deletes nothing by age",

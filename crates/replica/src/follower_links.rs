@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use vltava_replication::{FOLLOWER_PROBE_TIMEOUT_MS, Reachability, SuspectFollower};
+use vltava_replication::{FOLLOWER_PROBE_TIMEOUT_MS, FollowerDelay, Reachability, SuspectFollower};
 use vltava_types::BrokerId;
 
 #[derive(Default)]
@@ -16,6 +16,7 @@ pub(crate) struct FollowerLinks {
     suspects: Mutex<BTreeMap<BrokerId, (SuspectFollower, i64)>>,
     /// Spares each frame the lock and the clock.
     has_suspects: AtomicBool,
+    delays: Mutex<BTreeMap<BrokerId, FollowerDelay>>,
 }
 
 impl FollowerLinks {
@@ -45,6 +46,26 @@ impl FollowerLinks {
         });
         self.has_suspects.store(!suspects.is_empty(), Ordering::Relaxed);
         awaited
+    }
+
+    /// Records the lags of the followers that commits wait for now. A follower has one for each such partition.
+    pub fn on_lags(&self, lags: impl Iterator<Item = (BrokerId, i64)>, now_ms: i64) {
+        let mut largest: BTreeMap<BrokerId, i64> = self.delays.lock().keys().map(|id| (*id, 0)).collect();
+        for (id, lag_ms) in lags {
+            let known = largest.entry(id).or_default();
+            *known = lag_ms.max(*known);
+        }
+        let mut delays = self.delays.lock();
+        for (id, lag_ms) in largest {
+            if let Some(delay) = FollowerDelay::on_lag(delays.remove(&id), lag_ms, now_ms) {
+                delays.insert(id, delay);
+            }
+        }
+    }
+
+    /// The followers that keep delaying commits, with their lags in milliseconds.
+    pub fn delaying(&self) -> Vec<(BrokerId, i64)> {
+        self.delays.lock().iter().filter_map(|(id, delay)| Some((*id, delay.lasting_lag_ms()?))).collect()
     }
 
     pub fn on_probed(&self, follower: BrokerId, has_answered: bool, now_ms: i64) {

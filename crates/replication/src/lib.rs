@@ -18,6 +18,7 @@ mod epoch_cache;
 mod fencing;
 mod flush_times;
 mod follower;
+mod follower_delay;
 pub mod integrity;
 mod isolated;
 mod leader;
@@ -35,6 +36,7 @@ pub use epoch_cache::{EpochCache, EpochEndOffset, EpochEntry};
 pub use fencing::{FencingError, check_leader_epoch};
 pub use flush_times::FlushTimes;
 pub use follower::{FollowerAction, FollowerState, LeaderMessageError};
+pub use follower_delay::FollowerDelay;
 pub use integrity::{Discard, DiscardPolicy};
 pub use isolated::{IsolatedBroker, Liveness, LivenessProbe, MAX_PROBE_AGE_MS};
 pub use leader::{

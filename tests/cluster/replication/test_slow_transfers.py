@@ -9,6 +9,7 @@ import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from harness.doctor import findings, wait_cleared
 from harness.links import Links, linked_cluster
 from harness.processes import Broker, Cluster, binary, wait_for
 
@@ -98,6 +99,21 @@ def test_a_slow_batch_keeps_its_stream_and_a_cut_link_is_reported(tmp_path: Path
         links.cut(1, 2)
         wait_for("a warning", lambda: "transfers with another broker keep failing" in follower.log_text())
         assert stream_failures(follower) > before
+
+
+@pytest.mark.long
+def test_the_doctor_names_a_follower_whose_link_delays_writes(tmp_path: Path) -> None:
+    with linked_cluster(tmp_path, brokers=2, controllers=1, **SETTINGS) as (cluster, links):
+        create(cluster.start(), "busy", [[1, 2]] * 4)
+        producer, finding = producer_of(cluster), "warning nodes: node 1 makes acks=all writes wait for follower 2"
+        links.limit(1, 2, mbit_per_second=2)
+        # The link needs 20 s for these, which is less than replica.lag.time.max.ms.
+        for number in range(56):
+            producer.produce("busy", bytes(90_000), partition=number % 4)
+        wait_for("the finding", lambda: any(it.startswith(finding) for it in findings(cluster.bootstrap)), interval=0.5)
+        links.heal()
+        assert producer.flush(60) == 0
+        wait_cleared(cluster, finding)
 
 
 @pytest.mark.long

@@ -23,6 +23,10 @@ impl Partition {
         self.ask_leader(LeaderState::suspects).unwrap_or_default()
     }
 
+    pub(crate) fn awaited_followers(&self) -> Vec<(BrokerId, i64)> {
+        self.ask_leader(LeaderState::awaited_followers).unwrap_or_default()
+    }
+
     /// Removes followers that are cut off from the ISR, or returns the request for a handover if this leader is.
     pub(crate) fn work_around_cut(&self) -> Option<IsrProposal> {
         let reachability = |id| self.context.follower_links.reachability(id);

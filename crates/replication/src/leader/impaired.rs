@@ -49,6 +49,18 @@ impl LeaderState {
         if lagging.intersection(&self.isr).any(is_awaited) { lagging } else { BTreeSet::new() }
     }
 
+    /// The subscribed ISR members that commits wait for, and how many milliseconds each lags.
+    #[must_use]
+    pub fn awaited_followers(&self, now_ms: i64) -> Vec<(BrokerId, i64)> {
+        let is_awaited = |id: &BrokerId, follower: &FollowerProgress| {
+            self.do_writes_wait() && follower.is_subscribed && self.isr.contains(id)
+        };
+        let awaited = self.followers.iter().filter(|(id, follower)| is_awaited(id, follower));
+        // The lag of a follower that has just joined may be unknown.
+        let lags = awaited.map(|(id, _)| (*id, self.lag_ms(*id, now_ms)));
+        lags.filter(|(_, lag_ms)| (1..i64::MAX).contains(lag_ms)).collect()
+    }
+
     /// The request for a handover, if this leader is cut off from most replicas and those can continue without it.
     #[must_use]
     pub fn handover_if_cut_off(

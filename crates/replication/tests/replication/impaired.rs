@@ -126,6 +126,16 @@ fn without_writes_followers_that_never_subscribed_are_cut_only_if_probes_fail() 
 }
 
 #[test]
+fn commits_wait_only_for_subscribed_members_that_lack_records() {
+    assert_eq!(written(CONFIG, &[2, 3], &[2]).awaited_followers(7_000), [(BrokerId(3), 7_000)]);
+    assert_eq!(written(CONFIG, &[2, 3], &[2, 3]).awaited_followers(7_000), []);
+    assert_eq!(written(CONFIG, &[2], &[2]).awaited_followers(7_000), []);
+    let mut leader = written(CONFIG, &[2, 3], &[]);
+    image(&mut leader, &[1, 2], 0);
+    assert_eq!(leader.awaited_followers(7_000), [(BrokerId(2), 7_000)]);
+}
+
+#[test]
 fn a_leader_that_loses_its_followers_one_by_one_hands_over() {
     let mut leader = written(CONFIG, &[2], &[]);
     image(&mut leader, &[1, 2], 0);

@@ -42,6 +42,8 @@ impl LinkMonitor {
         for follower in self.context.follower_links.on_tick(suspects, self.context.now_ms()) {
             self.probe(follower);
         }
+        let lags = waiting.iter().flat_map(|partition| partition.awaited_followers());
+        self.context.follower_links.on_lags(lags, self.context.now_ms());
         let requests: BTreeMap<_, _> =
             waiting.into_iter().filter_map(|partition| Some((partition.id(), partition.work_around_cut()?))).collect();
         if !requests.is_empty() && self.handovers.are_enabled() {
