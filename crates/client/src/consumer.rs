@@ -1,4 +1,4 @@
-//! The consumer. It subscribes to topics or is assigned partitions, fetches from their leaders, and commits offsets.
+//! The consumer. It subscribes to topics or is assigned partitions, fetches their records, and commits offsets.
 //!
 //! The decision logic owns no socket or clock: see [`positions`], [`assignor`] and [`group::group_step`]. Like Kafka's
 //! consumer, it makes progress only during a poll. Only heartbeats run in the background.
@@ -86,6 +86,8 @@ pub struct Consumer {
     config: Arc<ConsumerConfig>,
     network: Network,
     group: Option<Group>,
+    /// `client.rack`; empty if there is none.
+    rack: String,
     subscription: Subscription,
     view: ClusterView,
     positions: Positions,
@@ -173,6 +175,7 @@ impl Consumer {
         Self {
             positions: Positions::new(config.auto_offset_reset),
             group,
+            rack: String::new(),
             network,
             subscription: Subscription::None,
             view: ClusterView::default(),
@@ -200,11 +203,21 @@ impl Consumer {
         Self::with_security(config, protocol, Security::default())
     }
 
-    /// Takes the settings of [`Security`], [`GroupProtocol`] and [`ConsumerConfig`], and leaves the others.
+    /// Sets `client.rack`. A leader with a rack-aware replica selector then sends the consumer to an in-sync replica in
+    /// that rack (KIP-392). An empty name means no rack.
+    #[must_use]
+    pub fn with_rack(mut self, rack: &str) -> Self {
+        rack.trim().clone_into(&mut self.rack);
+        self
+    }
+
+    /// Takes `client.rack` and the settings of [`Security`], [`GroupProtocol`] and [`ConsumerConfig`], and leaves the
+    /// others.
     pub fn from_settings(settings: &mut Settings) -> Result<Self, SettingError> {
         let protocol = GroupProtocol::from_settings(settings)?;
         let security = Security::from_settings(settings)?;
-        Ok(Self::with_security(ConsumerConfig::from_settings(settings)?, protocol, security))
+        let rack = settings.take("client.rack").unwrap_or_default();
+        Ok(Self::with_security(ConsumerConfig::from_settings(settings)?, protocol, security).with_rack(&rack))
     }
 
     /// Subscribes to these topics. The consumer joins the group at the next poll.

@@ -97,6 +97,8 @@ pub async fn run(mut arguments: Produce, console: &mut Console<'_>) -> Outcome {
     let security = Security::from_settings(&mut settings)?;
     let config = ProducerConfig::from_settings(&mut settings)?;
     let transaction = TransactionConfig::from_settings(&mut settings)?;
+    // It may come from a profile that consumers use too.
+    settings.take("client.rack");
     if let Some(name) = settings.names().next() {
         bail!("{name} is not a setting of the producer");
     }

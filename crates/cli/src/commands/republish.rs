@@ -29,6 +29,8 @@ pub async fn run(
     }
     let security = Security::from_settings(&mut settings)?;
     let config = ProducerConfig::from_settings(&mut settings)?;
+    // It may come from a profile that consumers use too.
+    settings.take("client.rack");
     if let Some(name) = settings.names().next() {
         bail!("{name} is not a setting of the producer");
     }

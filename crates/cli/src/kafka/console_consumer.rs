@@ -88,12 +88,12 @@ pub async fn run(format: Option<Format>, arguments: &[String], console: &mut Con
         Some(_) => Some(Decoder::new(&formatter_properties(&options)?).map_err(Failure::Message)?),
         None => None,
     };
-    let (config, protocol, security) = config(&options, &source, console)?;
+    let (config, protocol, security, rack) = config(&options, &source, console)?;
     let limit: Option<u64> = options.number::<i64>("max-messages")?.and_then(|limit| u64::try_from(limit).ok());
     let timeout = options.number::<i64>("timeout-ms")?.and_then(|limit| u64::try_from(limit).ok());
     let wait = timeout.map_or(bootstrap::DEFAULT_TIMEOUT, Duration::from_millis);
     bootstrap::fail_if_refused(&config.bootstrap_servers, wait, console).await?;
-    let mut consumer = Consumer::with_security(config, protocol, security);
+    let mut consumer = Consumer::with_security(config, protocol, security).with_rack(&rack);
     let failed = |error: ConsumeError| Failure::Message(error.to_string());
     match source {
         Source::Topic(topic) => consumer.subscribe([topic]).map_err(failed)?,
@@ -290,7 +290,7 @@ fn config(
     options: &Options,
     source: &Source,
     console: &mut Console<'_>,
-) -> Result<(ConsumerConfig, GroupProtocol, Security), Failure> {
+) -> Result<(ConsumerConfig, GroupProtocol, Security, String), Failure> {
     let mut settings =
         read(options, &["consumer.config", "command-config"], &["consumer-property", "command-property"])?;
     if let Some(servers) = options.value("bootstrap-server")? {
@@ -332,8 +332,9 @@ fn config(
     let protocol = GroupProtocol::from_settings(&mut settings).map_err(message)?;
     let security = Security::from_settings(&mut settings).map_err(message)?;
     let config = ConsumerConfig::from_settings(&mut settings).map_err(message)?;
+    let rack = settings.take("client.rack").unwrap_or_default();
     warn_of_unused(&settings, console)?;
-    Ok((config, protocol, security))
+    Ok((config, protocol, security, rack))
 }
 
 #[cfg(test)]

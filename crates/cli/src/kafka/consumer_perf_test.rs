@@ -61,10 +61,10 @@ async fn measure(options: Options, console: &mut Console<'_>) -> Result<(Consume
         return Err(options.usage("--print-metrics is not supported"));
     }
     let limits @ Limits { wanted, timeout, interval } = Limits::parse(&options)?;
-    let (config, protocol, security) = config(&options, console)?;
+    let (config, protocol, security, rack) = config(&options, console)?;
     let wait = if options.has("timeout") { timeout } else { bootstrap::DEFAULT_TIMEOUT };
     bootstrap::fail_if_refused(&config.bootstrap_servers, wait, console).await?;
-    let mut consumer = Consumer::with_security(config, protocol, security);
+    let mut consumer = Consumer::with_security(config, protocol, security).with_rack(&rack);
     match (options.value("topic")?, options.value("include")?) {
         (Some(topic), None) => consumer.subscribe([topic]).map_err(failed)?,
         (None, Some(pattern)) => {
@@ -167,7 +167,10 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn config(options: &Options, console: &mut Console<'_>) -> Result<(ConsumerConfig, GroupProtocol, Security), Failure> {
+fn config(
+    options: &Options,
+    console: &mut Console<'_>,
+) -> Result<(ConsumerConfig, GroupProtocol, Security, String), Failure> {
     let mut settings = read(options, &["consumer.config", "command-config"], &["command-property"])?;
     if let Some(servers) = options.value("bootstrap-server")? {
         settings.set("bootstrap.servers", servers);
@@ -183,6 +186,7 @@ fn config(options: &Options, console: &mut Console<'_>) -> Result<(ConsumerConfi
     let protocol = GroupProtocol::from_settings(&mut settings).map_err(message)?;
     let security = Security::from_settings(&mut settings).map_err(message)?;
     let config = ConsumerConfig::from_settings(&mut settings).map_err(message)?;
+    let rack = settings.take("client.rack").unwrap_or_default();
     warn_of_unused(&settings, console)?;
-    Ok((config, protocol, security))
+    Ok((config, protocol, security, rack))
 }

@@ -90,6 +90,7 @@ impl ConsumerConfig {
 
     /// Consumes the consumer's settings and leaves the rest to the caller. Rejects TLS and SASL: use
     /// [`Consumer::from_settings`](crate::Consumer::from_settings), or read a [`Security`](crate::Security) first.
+    /// It leaves `client.rack`, which is for [`Consumer::with_rack`](crate::Consumer::with_rack).
     pub fn from_settings(settings: &mut Settings) -> Result<Self, SettingError> {
         let (bootstrap_servers, connection) = settings.connection("vltava-consumer")?;
         let assignors = match settings.take("partition.assignment.strategy") {

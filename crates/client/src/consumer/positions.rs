@@ -6,12 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::time::Instant;
+use vltava_protocol::messages::MetadataResponse;
 use vltava_types::{ErrorCode, LeaderEpoch, Offset};
 
 use super::epochs::Epochs;
 use super::{OffsetReset, PositionReset, ResetCause, TopicPartition};
-use crate::ClusterView;
 use crate::error::is_retriable;
+use crate::{ClusterView, PartitionView};
 
 /// Where to start reading a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +55,7 @@ pub enum PartitionError {
     Fatal(ErrorCode),
 }
 
-/// Where a partition ends, as its leader reported.
+/// Where a partition ends, as the replica that was read reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogEnds {
     pub high_watermark: Offset,
@@ -77,6 +78,32 @@ struct Position {
     epochs: Epochs,
     /// The offset that was out of range, until the next one is found.
     out_of_range: Option<Offset>,
+    /// While a fetch is in flight: the follower that it was sent to.
+    read_replica: Option<ReadReplica>,
+}
+
+/// The follower that the leader has told the consumer to fetch from (KIP-392).
+#[derive(Clone, Copy, Debug)]
+struct ReadReplica {
+    broker: i32,
+    /// The choice ends with this leadership.
+    chosen_by: PartitionView,
+    until: Instant,
+}
+
+impl Position {
+    /// The preferred read replica, if the current leader has chosen it.
+    fn follower(&self, partition: &TopicPartition, view: &ClusterView) -> Option<ReadReplica> {
+        self.read_replica.filter(|it| view.partition(&partition.topic, partition.partition) == Some(it.chosen_by))
+    }
+
+    /// The broker to fetch from.
+    fn source(&self, partition: &TopicPartition, view: &ClusterView) -> Option<i32> {
+        match self.follower(partition, view) {
+            Some(follower) => Some(follower.broker),
+            None => view.leader(&partition.topic, partition.partition),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,6 +164,7 @@ impl Positions {
             served: 0,
             epochs: Epochs::default(),
             out_of_range: None,
+            read_replica: None,
         };
         self.partitions.insert(partition, position);
     }
@@ -254,7 +282,7 @@ impl Positions {
         (by_broker, lacks_leader)
     }
 
-    /// Returns the fetches by leader, and marks them as in flight. `is_free` selects the brokers that can take a fetch
+    /// Returns the fetches by broker, and marks them as in flight. `is_free` selects the brokers that can take a fetch
     /// now. The flag is set if a partition's leader is unknown.
     pub fn take_fetches(
         &mut self,
@@ -267,12 +295,13 @@ impl Positions {
         let is_free = |broker| is_free(broker) && !deferred.contains(&broker);
         for (partition, position) in self.partitions.iter_mut().filter(|(_, position)| !position.is_paused) {
             let State::Ready(offset) = position.state else { continue };
-            match view.leader(&partition.topic, partition.partition) {
+            match position.source(partition, view) {
                 None => lacks_leader = true,
-                Some(leader) if is_free(leader) => {
-                    position.state = State::Fetching(offset, leader);
+                Some(broker) if is_free(broker) => {
+                    position.read_replica = position.follower(partition, view);
+                    position.state = State::Fetching(offset, broker);
                     let requested = PartitionRequest { partition: partition.clone(), serial: position.serial, offset };
-                    by_broker.entry(leader).or_default().push(requested);
+                    by_broker.entry(broker).or_default().push(requested);
                 }
                 Some(_) => {}
             }
@@ -287,16 +316,16 @@ impl Positions {
     /// The brokers whose next fetch should wait until their buffered records are delivered. It would ask only for
     /// partitions that are at their end, and so keep the buffered partition from fetching for `fetch.max.wait.ms`.
     fn deferred_brokers(&self, view: &ClusterView) -> BTreeSet<i32> {
-        let leaders = |test: fn(&Position) -> bool| {
+        let sources = |test: fn(&Position) -> bool| {
             let matching = self.partitions.iter().filter(move |(_, position)| !position.is_paused && test(position));
-            matching.filter_map(|(partition, _)| view.leader(&partition.topic, partition.partition))
+            matching.filter_map(|(partition, position)| position.source(partition, view))
         };
-        let mut deferred: BTreeSet<i32> = leaders(|position| position.state == State::Buffered).collect();
+        let mut deferred: BTreeSet<i32> = sources(|position| position.state == State::Buffered).collect();
         let is_behind = |position: &Position| match position.state {
             State::Ready(offset) => position.ends.is_none_or(|ends| offset < ends.readable),
             _ => false,
         };
-        leaders(is_behind).for_each(|broker| _ = deferred.remove(&broker));
+        sources(is_behind).for_each(|broker| _ = deferred.remove(&broker));
         deferred
     }
 
@@ -330,13 +359,53 @@ impl Positions {
         Ok(())
     }
 
-    /// The request got no response, or went to the wrong broker. Schedules a retry.
+    /// The request got no response, or went to the wrong broker. Schedules a retry at the leader.
     pub fn on_no_response(&mut self, requested: &PartitionRequest) {
         if let Some(position) = self.current_position(requested) {
             match position.state {
                 State::LookedUp(lookup) => position.state = State::Unknown(lookup),
-                State::Fetching(offset, _) => (position.state, position.ends) = (State::Ready(offset), None),
+                State::Fetching(offset, _) => {
+                    (position.state, position.ends) = (State::Ready(offset), None);
+                    position.read_replica = None;
+                }
                 State::Unknown(_) | State::Ready(_) | State::Buffered => {}
+            }
+        }
+    }
+
+    /// The response has no records, and names the broker to fetch from. A follower may name the leader.
+    pub fn on_redirected(&mut self, requested: &PartitionRequest, broker: i32, view: &ClusterView, until: Instant) {
+        self.on_no_response(requested);
+        if let Some(position) = self.current_position(requested)
+            && let Some(chosen_by) = view.partition(&requested.partition.topic, requested.partition.partition)
+            && chosen_by.leader != Some(broker)
+        {
+            position.read_replica = Some(ReadReplica { broker, chosen_by, until });
+        }
+    }
+
+    /// Whether this fetch in flight went to a preferred read replica.
+    pub fn is_sent_to_follower(&mut self, requested: &PartitionRequest) -> bool {
+        self.current_position(requested).is_some_and(|position| position.read_replica.is_some())
+    }
+
+    /// The next fetch of these partitions asks the leader to choose again.
+    pub fn expire_read_replicas(&mut self, now: Instant) {
+        for position in self.partitions.values_mut().filter(|it| matches!(it.state, State::Ready(_))) {
+            position.read_replica.take_if(|replica| replica.until <= now);
+        }
+    }
+
+    /// A follower that hangs cannot send the consumer back itself. Call [`Positions::on_metadata`] next, which abandons
+    /// the fetch.
+    pub fn forget_out_of_sync_replicas(&mut self, response: &MetadataResponse) {
+        for topic in &response.topics {
+            let Some(name) = &topic.name else { continue };
+            for partition in topic.partitions.iter().filter(|partition| partition.leader_id >= 0) {
+                let key = TopicPartition::new(name.as_str(), partition.partition_index);
+                if let Some(position) = self.partitions.get_mut(&key) {
+                    position.read_replica.take_if(|replica| !partition.isr_nodes.contains(&replica.broker));
+                }
             }
         }
     }
@@ -393,11 +462,11 @@ impl Positions {
         }
     }
 
-    /// Abandons fetches in flight to former leaders, so that the consumer fetches from the new leaders immediately.
+    /// Abandons fetches in flight to former leaders and read replicas, so that the next ones start immediately.
     pub fn on_metadata(&mut self, view: &ClusterView) {
         for (partition, position) in &mut self.partitions {
             if let State::Fetching(offset, broker) = position.state
-                && view.leader(&partition.topic, partition.partition).is_some_and(|leader| leader != broker)
+                && position.source(partition, view).is_some_and(|source| source != broker)
             {
                 self.next_serial += 1;
                 position.serial = self.next_serial;
@@ -558,6 +627,39 @@ mod tests {
         let (broker, new) = fetch(&mut positions, &led_by(2, 1)).expect("ready");
         assert_eq!((broker, new.offset), (2, Offset(3)));
         assert!(!positions.on_fetched(&old, true, Offset(9)));
+    }
+
+    #[test]
+    fn a_read_replica_lasts_until_it_fails_expires_or_leaves_the_isr_or_the_leader_changes() {
+        let (view, until) = (led_by(1, 0), Instant::now());
+        let source_after = |view_after: &ClusterView, event: &dyn Fn(&mut Positions, &PartitionRequest)| {
+            let mut positions = Positions::new(OffsetReset::Latest);
+            positions.assign([(partition(), Start::Offset(Offset(3)))]);
+            let (_, requested) = fetch(&mut positions, &view).expect("ready");
+            positions.on_redirected(&requested, 2, &view, until);
+            let (broker, requested) = fetch(&mut positions, &view).expect("ready");
+            assert_eq!((broker, positions.is_sent_to_follower(&requested)), (2, true));
+            event(&mut positions, &requested);
+            positions.on_metadata(view_after);
+            fetch(&mut positions, view_after).map(|(broker, requested)| (broker, requested.offset.0))
+        };
+        let in_sync = |isr_nodes| {
+            let partitions = vec![make!(MetadataResponsePartition { isr_nodes })];
+            make!(MetadataResponse {
+                topics: vec![make!(MetadataResponseTopic { name: Some("t".into()), partitions })]
+            })
+        };
+        assert_eq!(source_after(&view, &|it, fetch| assert!(it.on_fetched(fetch, false, Offset(3)))), Some((2, 3)));
+        assert_eq!(source_after(&view, &|it, _| it.forget_out_of_sync_replicas(&in_sync(vec![1, 2]))), None);
+        assert_eq!(source_after(&view, &|it, _| it.forget_out_of_sync_replicas(&in_sync(vec![1]))), Some((1, 3)));
+        assert_eq!(source_after(&view, &|it, fetch| it.on_no_response(fetch)), Some((1, 3)));
+        assert_eq!(source_after(&view, &|it, fetch| it.on_redirected(fetch, 1, &view, until)), Some((1, 3)));
+        assert_eq!(source_after(&led_by(3, 1), &|_, _| {}), Some((3, 3)));
+        let expire = |positions: &mut Positions, requested: &PartitionRequest| {
+            positions.on_fetched(requested, false, Offset(3));
+            positions.expire_read_replicas(until);
+        };
+        assert_eq!(source_after(&view, &expire), Some((1, 3)));
     }
 
     #[test]

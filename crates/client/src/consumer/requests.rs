@@ -29,6 +29,9 @@ const LIST_OFFSETS_VERSION: i16 = 7;
 /// If a lookup, or a fetch after `fetch.max.wait.ms`, is this late, the consumer checks whether the leader has changed.
 const LEADER_CHECK_AFTER: Duration = Duration::from_secs(1);
 
+/// A preferred read replica lasts for `metadata.max.age.ms`, but at least this long, so that it gets a fetch.
+const MIN_READ_REPLICA_TIME: Duration = Duration::from_secs(1);
+
 pub(super) type InFlightRequest = Pin<Box<dyn Future<Output = Completion> + Send>>;
 
 type Listed = Vec<(PartitionRequest, Result<Option<Offset>, ErrorCode>)>;
@@ -54,6 +57,7 @@ impl Consumer {
             self.metadata.is_wanted = true;
         }
         self.start_metadata();
+        self.positions.expire_read_replicas(now);
         if self.is_subscribed() && self.membership.state == MemberState::Outside && self.metadata.received_at.is_some()
         {
             self.join();
@@ -209,14 +213,28 @@ impl Consumer {
         data: PartitionData,
         fetched_at: Instant,
     ) -> Result<(), ConsumeError> {
+        let is_diverging = data.diverging_epoch.epoch >= 0 && data.diverging_epoch.end_offset >= 0;
+        if (is_diverging || data.error_code == ErrorCode::OffsetOutOfRange.code())
+            && self.positions.is_sent_to_follower(requested)
+        {
+            // Only the leader's log decides whether a position is valid.
+            self.positions.on_no_response(requested);
+            return self.handle_partition_outcome(&requested.partition, Err(PartitionError::RefreshMetadata));
+        }
         if data.error_code != ErrorCode::None.code() {
             let code = ErrorCode::from_code(data.error_code).unwrap_or(ErrorCode::UnknownServerError);
             let error = self.positions.on_refused(requested, code);
             return self.handle_partition_outcome(&requested.partition, Err(error));
         }
-        if let (epoch @ 0.., end_offset @ 0..) = (data.diverging_epoch.epoch, data.diverging_epoch.end_offset) {
+        if is_diverging {
+            let (epoch, end_offset) = (data.diverging_epoch.epoch, data.diverging_epoch.end_offset);
             let outcome = self.positions.on_diverged(requested, LeaderEpoch(epoch), Offset(end_offset));
             return self.handle_partition_outcome(&requested.partition, outcome);
+        }
+        if data.preferred_read_replica >= 0 {
+            let until = fetched_at + self.config.metadata_max_age.max(MIN_READ_REPLICA_TIME);
+            self.positions.on_redirected(requested, data.preferred_read_replica, &self.view, until);
+            return Ok(());
         }
         let aborted = data.aborted_transactions.unwrap_or_default().into_iter();
         let aborted = aborted.map(|a| Aborted { producer_id: a.producer_id, first_offset: a.first_offset }).collect();
@@ -265,6 +283,9 @@ impl Consumer {
                 }
                 _ => self.metadata.is_wanted = true,
             }
+        }
+        if !self.rack.is_empty() {
+            self.positions.forget_out_of_sync_replicas(&response);
         }
         self.positions.on_metadata(&self.view);
         if let Some(session) = &self.membership.session {
@@ -376,6 +397,7 @@ impl Consumer {
             max_bytes: self.config.fetch_max_bytes,
             isolation_level: isolation_code(self.config.isolation_level),
             session_epoch: -1,
+            rack_id: self.rack.as_str().into(),
             topics,
         })
     }

@@ -60,6 +60,20 @@ fn fetched(requested: Vec<PartitionRequest>, partitions: Vec<PartitionData>) -> 
     Completion::Fetched(1, requested, Ok(make!(FetchResponse { responses: vec![topic] })))
 }
 
+#[tokio::test]
+async fn an_offset_that_is_out_of_a_followers_range_is_tried_at_the_leader() {
+    let mut consumer = consumer().with_rack("b");
+    consumer.positions.assign([(partition(0), Start::Offset(Offset(3)))]);
+    let requested = fetches(&mut consumer);
+    assert_eq!(consumer.fetch_request(&requested).rack_id.as_str(), "b");
+    let redirection = make!(PartitionData { preferred_read_replica: 2 });
+    consumer.on_completion(fetched(requested, vec![redirection])).expect("no error");
+    let requested = consumer.positions.take_fetches(&consumer.view, |_| true).0.remove(&2).expect("it is redirected");
+    let refusal = make!(PartitionData { error_code: ErrorCode::OffsetOutOfRange.code() });
+    consumer.on_completion(fetched(requested, vec![refusal])).expect("no reset policy is needed");
+    assert_eq!(fetches(&mut consumer)[0].offset, Offset(3));
+}
+
 /// Buffers `count` records in the consumer, which delivers one per poll.
 fn buffer(consumer: &mut Consumer, count: i64) {
     consumer.positions.assign([(partition(0), Start::Offset(Offset(0)))]);

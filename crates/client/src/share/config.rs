@@ -63,6 +63,8 @@ impl ShareConsumerConfig {
             return Err(SettingError::Conflict(format!("{name} cannot be set when using a share group.")));
         }
         let (bootstrap_servers, connection) = settings.connection("vltava-share-consumer")?;
+        // As in Kafka, it is accepted although share groups read only from leaders.
+        settings.take("client.rack");
         let group_id = settings.take("group.id").filter(|id| !id.is_empty());
         let acquire = [("batch_optimized", AcquireMode::BatchOptimized), ("record_limit", AcquireMode::RecordLimit)];
         let acknowledge = [("explicit", false), ("implicit", true)];

@@ -42,6 +42,8 @@ pub(super) struct Clients {
     pub(super) transaction_timeout: Duration,
     pub(super) consumer: ConsumerConfig,
     protocol: GroupProtocol,
+    /// `client.rack` of a sink's consumer; empty if there is none.
+    rack: String,
     pub(super) producer_security: Security,
     pub(super) consumer_security: Security,
     admin: Settings,
@@ -90,6 +92,7 @@ impl Clients {
             producer: ProducerConfig::from_settings(&mut producer).map_err(invalid("producer"))?,
             consumer: ConsumerConfig::from_settings(&mut consumer).map_err(invalid("consumer"))?,
             protocol,
+            rack: consumer.take("client.rack").unwrap_or_default(),
             admin: admin.clone(),
             unused: Vec::new(),
         };
@@ -140,6 +143,7 @@ impl Clients {
 
     pub(super) fn group_consumer(&self) -> Consumer {
         Consumer::with_security(self.consumer.clone(), self.protocol.clone(), self.consumer_security.clone())
+            .with_rack(&self.rack)
     }
 
     /// A client whose requests share one time limit.
