@@ -1,11 +1,19 @@
 """Consumers that say where they are read from a replica near to them (KIP-392)."""
 
 import json
+import subprocess
 import time
+from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
-from harness.processes import REPLICATED
+from confluent_kafka.admin import AdminClient, NewTopic
+from harness.commands import run_vltava, vltava
+from harness.connect import Worker
+from harness.kafka import java_command
+from harness.links import linked_cluster
+from harness.processes import FIRST_CONTROLLER_ID, REPLICATED, binary, wait_for
 from harness.topics import create_topic, deliver
 
 SELECTOR = "org.apache.kafka.common.replica.RackAwareReplicaSelector"
@@ -71,6 +79,104 @@ def test_a_consumer_reads_in_its_rack_and_from_the_leader_when_that_is_gone(make
     reader.read(3000)
     assert reader.values == values
     reader.consumer.close()
+
+
+def create_led_by_broker_1(cluster) -> None:
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+    admin.create_topics([NewTopic("near", 1, replica_assignment=[[1, 2, 3]])])["near"].result(60)
+    cluster.wait_in_sync("near")
+
+
+def bytes_read(cluster) -> dict[str, tuple[list[str], int, int]]:
+    """By client id: its racks, all the bytes that it has read, and those from other racks."""
+    rows = json.loads(vltava(cluster, "clients", "--output", "json"))
+    return {row["client_id"]: (row["racks"], row["total"]["bytes_out"], row["total"]["cross_rack_bytes_out"])
+            for row in rows}
+
+
+def test_the_tools_and_connect_read_in_their_rack_and_other_reads_are_counted(make_cluster, tmp_path):
+    cluster = make_cluster(racks=RACKS, replica_selector_class=SELECTOR, group_initial_rebalance_delay_ms="0",
+                           offsets_topic_num_partitions="1", **REPLICATED)
+    create_led_by_broker_1(cluster)
+    profile = tmp_path / "client.properties"
+    profile.write_text("client.rack=b\n")
+    vltava(cluster, "produce", "near", "--command-config", profile, input="one\n")
+    for rack in ("b", "elsewhere"):
+        done = run_vltava("kafka-console-consumer", "--bootstrap-server", cluster.bootstrap, "--topic", "near",
+                          "--partition", 0, "--offset", 0, "--max-messages", 1,
+                          "--command-property", f"client.rack={rack}", "--command-property", f"client.id={rack}")
+        assert done.stdout == "one\n" and "not used" not in done.stderr
+    output = tmp_path / "sink.txt"
+    worker = Worker(tmp_path / "worker", cluster.bootstrap, {"consumer.client.rack": "c"})
+    try:
+        worker.start({"name": "sink", "connector.class": "FileStreamSink", "topics": "near", "file": output,
+                      "value.converter": "org.apache.kafka.connect.storage.StringConverter"})
+        wait_for("the sink's record", lambda: output.exists() and output.read_text() == "one\n")
+    finally:
+        worker.kill()
+    read = bytes_read(cluster)
+    size = read["b"][1]
+    assert size > 0 and read["b"] == (["b"], size, 0)
+    assert read["connector-consumer-sink-0"] == (["c"], size, 0)
+    assert read["elsewhere"] == (["elsewhere"], size, size)
+    assert "elsewhere" in vltava(cluster, "clients").split("CROSS RACK BYTES")[1]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("cut_from", [[1], [1, 2, FIRST_CONTROLLER_ID]], ids=["leader", "all"])
+def test_consumers_leave_a_follower_that_has_left_the_isr_and_return_to_it(tmp_path, cut_from, report):
+    franz_go = tmp_path / "rack"
+    subprocess.run(["go", "build", "-buildvcs=false", "-o", franz_go, "./rack"], check=True,
+                   cwd=Path(__file__).parents[1] / "clients/go")
+    settings = {"racks": RACKS, "replica_selector_class": SELECTOR, **REPLICATED}
+    with linked_cluster(tmp_path, controllers=1, **settings) as (cluster, links), ExitStack() as cleanup:
+        create_led_by_broker_1(cluster.start())
+        leader = cluster.broker(1)
+        # Java and Rust wait 20 s for records, so the follower must end their waits.
+        commands = {
+            "java": java_command(str(Path(__file__).with_name("ReadInRack.java")), cluster.bootstrap, "near", "c"),
+            "rust": [binary(), "kafka-console-consumer", "--bootstrap-server", cluster.bootstrap, "--topic", "near",
+                     "--partition", "0", "--offset", "0", "--command-property", "client.rack=c",
+                     "--command-property", "fetch.max.wait.ms=20000"],
+            "franz-go": [franz_go, cluster.bootstrap, "near", "c"],
+        }
+        for name, command in commands.items():
+            process = subprocess.Popen(command, stdout=cleanup.enter_context((tmp_path / name).open("w")))
+            cleanup.enter_context(process)
+            cleanup.callback(process.kill)
+        reader = Reader(cluster.bootstrap, "c")
+        cleanup.callback(reader.consumer.close)
+        producer, written = Producer({"bootstrap.servers": leader.address, "enable.idempotence": True}), []
+
+        def write_and_read(timeout: float) -> None:
+            written.append(b"%d" % len(written))
+            deliver(producer, "near", [{"value": written[-1], "partition": 0}])
+            deadline = time.monotonic() + timeout
+            while True:
+                reader.values += [it.value() for it in reader.consumer.consume(10, 0.05) if not it.error()]
+                values = {"librdkafka": reader.values, **{it: (tmp_path / it).read_bytes().split() for it in commands}}
+                if not (behind := {name: read for name, read in values.items() if read != written}):
+                    return
+                assert time.monotonic() < deadline, behind
+
+        def cross_rack_bytes() -> list[int]:
+            return [crossed for racks, _, crossed in bytes_read(cluster).values() if racks == ["c"]]
+
+        def stays_in_its_rack() -> bool:
+            before = cross_rack_bytes()
+            write_and_read(60)
+            return cross_rack_bytes() == before
+
+        write_and_read(60)
+        assert cross_rack_bytes() == [0] * 4
+        links.cut(3, cut_from)
+        # The write is acknowledged once the follower has left the ISR.
+        began = time.monotonic()
+        write_and_read(10)
+        report(f"all consumers had a new record {time.monotonic() - began:.1f} s after the cut")
+        links.heal()
+        cluster.wait_in_sync("near")
+        wait_for("the consumers to return", stays_in_its_rack, timeout=60)
 
 
 def test_without_a_selector_everybody_reads_from_the_leader(make_cluster):

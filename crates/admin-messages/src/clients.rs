@@ -51,6 +51,8 @@ pub struct Client {
     pub folded_ids: u64,
     /// Name and version (KIP-511).
     pub software: Option<String>,
+    /// The `client.rack` of its fetches.
+    pub racks: BTreeSet<String>,
     pub connections: u64,
     pub total: Counts<u64>,
     /// Over the last 10 to 20 seconds, or since the burst for which a quota still delays it.
@@ -84,6 +86,9 @@ pub struct Counts<T> {
     pub records_in: T,
     /// Of record batches that were fetched.
     pub bytes_out: T,
+    /// The part of `bytes_out` that came from a broker outside the client's rack. Absent from the reports of older nodes.
+    #[serde(default)]
+    pub cross_rack_bytes_out: T,
     pub new_connections: T,
     pub new_producer_ids: T,
     pub throttled_ms: T,
@@ -100,6 +105,7 @@ impl<T: Copy> Counts<T> {
             bytes_in: combine(self.bytes_in, other.bytes_in),
             records_in: combine(self.records_in, other.records_in),
             bytes_out: combine(self.bytes_out, other.bytes_out),
+            cross_rack_bytes_out: combine(self.cross_rack_bytes_out, other.cross_rack_bytes_out),
             new_connections: combine(self.new_connections, other.new_connections),
             new_producer_ids: combine(self.new_producer_ids, other.new_producer_ids),
             throttled_ms: combine(self.throttled_ms, other.throttled_ms),

@@ -101,6 +101,7 @@ fn add(mut sum: Client, client: Client) -> Client {
     }
     sum.folded_ids = sum.folded_ids.max(client.folded_ids);
     sum.software = sum.software.or(client.software);
+    sum.racks.extend(client.racks);
     sum.connections += client.connections;
     sum.total = sum.total + client.total;
     sum.per_second = sum.per_second + client.per_second;

@@ -19,6 +19,7 @@ function activity(row) {
   return [
     topics("writes", row.writes, row.has_more_topics),
     topics("reads", row.reads, row.has_more_topics),
+    row.racks.length > 0 && h("div", `in rack ${row.racks.join(", ")}; ${bytes(row.total.cross_rack_bytes_out)} from other racks`),
     Object.entries(row.errors).map(([name, times]) => h("div", h("small", `${name}: ${count(times)}`))),
     throttledMs > 0 && h("div", `throttled for ${duration(throttledMs)}`),
     producerIds > 1 && h("div", `${count(producerIds)} producer ids`),

@@ -45,7 +45,7 @@ mod transactions;
 mod watcher;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicI32, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64};
 use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
@@ -123,6 +123,8 @@ pub struct Partition {
     watchers: watcher::Watchers,
     /// The last leader epoch that the controller has ended by a handover. A slow disk may hold the partition lock.
     handed_over_in: AtomicI32,
+    /// See [`Partition::is_out_of_sync`].
+    is_out_of_sync: AtomicBool,
     traffic: Traffic,
     read_bytes: AtomicU64,
 }
@@ -268,6 +270,7 @@ impl Partition {
             acknowledged: Notify::new(),
             watchers: watcher::Watchers::default(),
             handed_over_in: AtomicI32::new(LeaderEpoch::NONE.value()),
+            is_out_of_sync: AtomicBool::new(false),
             traffic: Traffic::default(),
             read_bytes: AtomicU64::new(0),
         });

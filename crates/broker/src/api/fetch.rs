@@ -43,6 +43,10 @@ use target::Target;
 /// The one negative replica id that is not a consumer's: in Kafka, a replica that moves between log directories.
 const FUTURE_REPLICA: i32 = -3;
 
+/// A response that only sends a consumer back to the leader takes at least this long. The leader may not know of the
+/// reason yet and name this follower again, and clients follow either redirection without a backoff.
+const RETURN_DELAY: Duration = Duration::from_millis(100);
+
 /// A list that needs no allocation for a request with few partitions.
 type PerPartition<T> = SmallVec<[T; 8]>;
 
@@ -88,6 +92,9 @@ async fn handle(context: &AccessContext<'_>, request: FetchRequest, allowance: O
     if !is_consumer(context.version, &request) {
         return refuse_replica(context, request).into();
     }
+    if let Some(tally) = context.meter.tally().filter(|_| !request.rack_id.is_empty()) {
+        tally.on_rack(&request.rack_id, context.broker.config.rack.as_deref());
+    }
     let limits = match isolation(request.isolation_level) {
         Ok(isolation) => Limits::new(context, &request, isolation, allowance.unwrap_or(0)),
         Err(error) if context.version >= 7 => return make!(FetchResponse { error_code: error.code() }).into(),
@@ -106,9 +113,7 @@ async fn handle(context: &AccessContext<'_>, request: FetchRequest, allowance: O
         Err(error) => return make!(FetchResponse { error_code: error.code() }).into(),
     };
     if allowance.is_none() {
-        // The session has the new positions, and reports what has changed in its next response.
-        let session_id = if let PlanKind::Incremental { session_id, .. } = plan.kind { session_id } else { 0 };
-        return make!(FetchResponse { session_id }).into();
+        return throttled(&plan);
     }
     let mut reading = Reading::new(context, &limits, plan);
     reading.read_added().await;
@@ -118,6 +123,9 @@ async fn handle(context: &AccessContext<'_>, request: FetchRequest, allowance: O
         reading.wait_for(1, begun + Duration::from_millis(wait_ms)).await;
     }
     let (plan, mut targets) = reading.finish().await;
+    if targets.iter().any(|it| it.return_to.is_some()) && targets.iter().all(|it| it.record_bytes() == 0) {
+        tokio::time::sleep_until(begun + max_wait.min(RETURN_DELAY)).await;
+    }
     if context.broker.authorizer.is_some() {
         // The client chooses how long it waits, so a permission may have been revoked since.
         let image = context.broker.image();
@@ -125,8 +133,17 @@ async fn handle(context: &AccessContext<'_>, request: FetchRequest, allowance: O
             authorize(&context.with(&RequestContext { image, ..**context }), &plan.partitions, &mut targets);
         }
     }
+    if !context.meter.admit_records(|| targets.iter().map(Target::record_bytes).sum()) {
+        return throttled(&plan);
+    }
     count(context, &targets, &plan.take_request_counts());
     respond(context, &limits, &plan, &targets)
+}
+
+/// A response without partitions. The session has the new positions, and reports what has changed in its next response.
+fn throttled(plan: &Plan) -> Fetched {
+    let session_id = if let PlanKind::Incremental { session_id, .. } = plan.kind { session_id } else { 0 };
+    make!(FetchResponse { session_id }).into()
 }
 
 /// As in Kafka, errors that are expected in normal operation do not count as failures.
@@ -335,6 +352,9 @@ fn describe(
         Ok(result) => result,
         Err(error) => {
             let mut data = failed(partition_index, *error);
+            if let Some(leader) = target.return_to {
+                data.preferred_read_replica = leader.value();
+            }
             let is_misdirected = matches!(error, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch);
             if context.version >= 16
                 && is_misdirected
@@ -356,7 +376,7 @@ fn describe(
         records: (result.record_bytes() == 0).then(Bytes::new),
     });
     if context.version >= 11
-        && let Some(replica) = target.preferred_replica
+        && let Some(replica) = target.preferred_replica.or(target.return_to)
     {
         data.preferred_read_replica = replica.value();
     }

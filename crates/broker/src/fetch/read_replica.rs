@@ -2,8 +2,11 @@
 //!
 //! The leader returns it in a Fetch response. The consumer then fetches from that replica for some minutes, or until a
 //! fetch fails.
+//!
+//! A follower that can no longer keep its consumers up to date names the leader in the same field. An error would not
+//! do: franz-go retries at the follower for as long as the leader epoch stays the same.
 
-use vltava_types::{BrokerId, Offset};
+use vltava_types::{BrokerId, ErrorCode, Offset};
 
 /// A follower that is in sync and has the record that the consumer wants next.
 #[derive(Clone, Copy, Debug)]
@@ -27,11 +30,33 @@ pub fn preferred_follower<'a>(
     near.max_by_key(|follower| (follower.log_end_offset, follower.id)).map(|follower| follower.id)
 }
 
+/// Whether a broker that does not lead the partition sends a consumer back to the leader, after a read with this error.
+///
+/// NOT_LEADER_OR_FOLLOWER means that it has no replica any more, or no session with the controller. Without a session
+/// it would not learn that it has left the ISR.
+pub const fn returns_to_leader(error: Option<ErrorCode>, is_out_of_sync: bool) -> bool {
+    match error {
+        Some(ErrorCode::NotLeaderOrFollower) => true,
+        None | Some(ErrorCode::OffsetNotAvailable | ErrorCode::KafkaStorageError) => is_out_of_sync,
+        Some(_) => false,
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use vltava_types::{BrokerId, Offset};
+    use vltava_types::{BrokerId, ErrorCode, Offset};
 
-    use super::{Candidate, preferred_follower};
+    use super::{Candidate, preferred_follower, returns_to_leader};
+
+    #[test]
+    fn a_follower_keeps_its_consumers_only_while_it_is_known_to_be_in_sync() {
+        let returns = |error| [false, true].map(|is_out_of_sync| returns_to_leader(error, is_out_of_sync));
+        assert_eq!(returns(None), [false, true]);
+        assert_eq!(returns(Some(ErrorCode::OffsetNotAvailable)), [false, true]);
+        assert_eq!(returns(Some(ErrorCode::NotLeaderOrFollower)), [true, true]);
+        assert_eq!(returns(Some(ErrorCode::UnknownLeaderEpoch)), [false, false], "it does not know the leader");
+        assert_eq!(returns(Some(ErrorCode::TopicAuthorizationFailed)), [false, false]);
+    }
 
     fn check(client_rack: &str, leader_rack: Option<&str>, followers: &[(i32, i64, Option<&str>)]) -> Option<i32> {
         let candidate = |&(id, offset, rack)| Candidate { id: BrokerId(id), log_end_offset: Offset(offset), rack };

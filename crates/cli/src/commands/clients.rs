@@ -45,12 +45,24 @@ const TOTALS: &[Column] = &[
     ("peak_at", |it| it.peak_at_ms.map_or(Value::Null, time)),
 ];
 
+/// The third table: the consumers that name their rack.
+const RACKS: &[Column] = &[
+    CLIENT_ID,
+    ADDRESS,
+    ("rack", |it| json!(it.racks)),
+    ("out/s", |it| bytes(it.per_second.bytes_out)),
+    ("cross_rack/s", |it| bytes(it.per_second.cross_rack_bytes_out)),
+    ("read_bytes", |it| bytes(it.total.bytes_out as f64)),
+    ("cross_rack_bytes", |it| bytes(it.total.cross_rack_bytes_out as f64)),
+];
+
 /// For scripts: exact, and without units.
 const DETAILS: &[Column] = &[
     CLIENT_ID,
     USER,
     ADDRESS,
     ("software", |it| json!(it.software)),
+    ("racks", |it| json!(it.racks)),
     ("connections", |it| json!(it.connections)),
     ("folded_ids", |it| json!(it.folded_ids)),
     ("per_second", |it| json!(it.per_second)),
@@ -77,7 +89,7 @@ pub struct Arguments {
 pub async fn run(Arguments { topic, common }: Arguments, console: &mut Console<'_>) -> Outcome {
     let Clients { clients, notes, gaps } = list(&mut common.admin(console).await?, topic).await?;
     // A column of any table selects the same clients in all of them.
-    let all = report(&[RATES, TOTALS, DETAILS].concat(), &Vec::from_iter(&clients));
+    let all = report(&[RATES, TOTALS, RACKS, DETAILS].concat(), &Vec::from_iter(&clients));
     let mut clients = Vec::from_iter(common.selection.indexes(&all)?.into_iter().map(|index| &clients[index]));
     let text = |columns, clients: &[&Client], colours| report(columns, clients).show(common.output, colours);
     if common.output == Format::Table {
@@ -87,6 +99,11 @@ pub async fn run(Arguments { topic, common }: Arguments, console: &mut Console<'
             clients.sort_by(|one, other| Client::by_total_noise(one, other));
         }
         console.text(text(TOTALS, &clients, console.colours))?;
+        clients.retain(|client| !client.racks.is_empty());
+        if !clients.is_empty() {
+            console.line("\nConsumers with client.rack:")?;
+            console.text(text(RACKS, &clients, console.colours))?;
+        }
     } else {
         console.text(text(DETAILS, &clients, false))?;
     }

@@ -152,7 +152,7 @@ pub(super) fn yaml_value(value: &impl ToString) -> String {
 fn unit(column: &str) -> Option<Unit> {
     let has_word = |word| column.split('_').any(|part| part == word);
     match column {
-        "size" | "in/s" | "out/s" | "peak/s" => Some(Unit::Bytes),
+        "size" | "in/s" | "out/s" | "peak/s" | "cross_rack/s" => Some(Unit::Bytes),
         "throttle" => Some(Unit::BytesPerSecond),
         _ if has_word("bytes") => Some(Unit::Bytes),
         _ if has_word("ms") => Some(Unit::MILLISECONDS),

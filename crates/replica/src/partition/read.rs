@@ -253,6 +253,19 @@ impl Partition {
         }
     }
 
+    /// Whether the last applied image has this replica outside the ISR. Its high watermark may then lag without limit.
+    #[must_use]
+    pub fn is_out_of_sync(&self) -> bool {
+        self.is_out_of_sync.load(Ordering::Acquire)
+    }
+
+    /// A change wakes the waiting fetches.
+    pub(crate) fn set_out_of_sync(&self, is_out_of_sync: bool) {
+        if self.is_out_of_sync.swap(is_out_of_sync, Ordering::AcqRel) != is_out_of_sync {
+            self.watchers.notify(self.id);
+        }
+    }
+
     /// Returns the result without its records, and the source of the records if there are any to read.
     fn prepare_read(&self, request: &ReadRequest) -> Result<(ReadResult, Source), ErrorCode> {
         let state = self.state.lock();

@@ -10,7 +10,7 @@ use super::{Limits, bytes, is_unknown_or_denied};
 use crate::Broker;
 use crate::api::request::routing::{epoch_of_client, hosted_partition};
 use crate::api::{Piece, RequestContext};
-use crate::fetch::read_replica::{Candidate, preferred_follower};
+use crate::fetch::read_replica::{Candidate, preferred_follower, returns_to_leader};
 use crate::fetch::sessions::{PartitionKey, PartitionUpdate, Position, TopicKey};
 use crate::partition::{FetchResult, Isolation, Partition, ReadMode, ReadRequest, ReadResult};
 
@@ -21,6 +21,8 @@ pub struct Target {
     pub position: Position,
     /// The follower that the client should fetch from instead. If set, the broker responds at once and without records.
     pub preferred_replica: Option<BrokerId>,
+    /// The leader, if this broker can no longer serve the client as a follower. It may accompany an error.
+    pub return_to: Option<BrokerId>,
     /// The result of the last read.
     pub result: Result<ReadResult, ErrorCode>,
     pub aborted: Vec<AbortedTransaction>,
@@ -65,6 +67,7 @@ impl Target {
             partition: found.ok(),
             position,
             preferred_replica: None,
+            return_to: None,
             result,
             aborted: vec![],
             is_pending: false,
@@ -108,6 +111,7 @@ impl Target {
 
     pub fn deny(&mut self, error: ErrorCode) {
         (self.partition, self.preferred_replica, self.result) = (None, None, Err(error));
+        self.return_to = None;
     }
 
     /// Clients keep fetching a deleted or denied topic for a while. That must not end the wait for their other topics.
@@ -118,6 +122,7 @@ impl Target {
     /// Whether the result ends the request's wait, even without records.
     pub fn must_report(&self) -> bool {
         match &self.result {
+            _ if self.return_to.is_some() => true,
             Ok(result) => result.diverging.is_some() || self.preferred_replica.is_some(),
             Err(ErrorCode::UnknownLeaderEpoch) => false,
             // Clients retry at once, so after a failure of the object store the request waits as if there were no records.
@@ -149,6 +154,35 @@ impl Target {
 
     /// Reads from the client's position.
     pub async fn read(&mut self, broker: &Broker, limits: &Limits, allowance: Allowance) {
+        let is_out_of_sync = self.is_out_of_sync(limits);
+        // Clients drop the records of a response that names another replica.
+        self.return_to = if is_out_of_sync { self.other_leader(broker) } else { None };
+        self.read_records(broker, limits, allowance).await;
+        if limits.client_rack.is_none() || !returns_to_leader(self.result.as_ref().err().copied(), is_out_of_sync) {
+            self.return_to = None;
+        } else if self.result.is_err() {
+            self.return_to = self.other_leader(broker);
+        }
+    }
+
+    /// Whether the client may have been sent to this replica, which has since left the ISR.
+    fn is_out_of_sync(&self, limits: &Limits) -> bool {
+        limits.client_rack.is_some() && self.partition.as_ref().is_some_and(|partition| partition.is_out_of_sync())
+    }
+
+    /// The leader, if that is another broker. `None` too if the client has another leader epoch, because one of the two
+    /// then needs new metadata.
+    fn other_leader(&self, broker: &Broker) -> Option<BrokerId> {
+        let (id, image) = (self.id?, broker.image());
+        let state = image.partition(id.topic_id, id.partition)?;
+        let client_epoch = epoch_of_client(self.position.current_leader_epoch);
+        if client_epoch.is_some_and(|epoch| epoch != state.leader_epoch) {
+            return None;
+        }
+        state.leader.filter(|leader| *leader != broker.node_id)
+    }
+
+    async fn read_records(&mut self, broker: &Broker, limits: &Limits, allowance: Allowance) {
         let request = self.request(limits, allowance);
         let Some(read) = self.fetch(broker, request, allowance.may_block).await else { return };
         self.is_pending = read.as_ref().is_ok_and(|read| read.is_pending);
@@ -168,7 +202,9 @@ impl Target {
     /// Returns `false` if there were none so far, or if more than the end of the log has changed.
     pub async fn count_new_records(&mut self, broker: &Broker, limits: &Limits, allowance: Allowance) -> bool {
         let before = match &self.result {
-            Ok(result) if self.found_bytes > 0 => (result.leader_epoch, result.log_start_offset),
+            Ok(result) if self.found_bytes > 0 && !self.is_out_of_sync(limits) => {
+                (result.leader_epoch, result.log_start_offset)
+            }
             _ => return false,
         };
         let whole = self.request(limits, allowance);
@@ -199,7 +235,7 @@ impl Target {
     }
 
     fn request(&self, limits: &Limits, allowance: Allowance) -> ReadRequest {
-        let is_redirected = self.preferred_replica.is_some();
+        let is_redirected = self.preferred_replica.or(self.return_to).is_some();
         ReadRequest {
             offset: Offset(self.position.fetch_offset),
             max_bytes: if is_redirected { 0 } else { bytes(self.position.max_bytes).min(allowance.records) },

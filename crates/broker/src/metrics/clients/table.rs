@@ -40,6 +40,9 @@ const MAX_CLIENT_TOPICS: usize = 50_000;
 /// A report names this many topics of each client.
 const MAX_NAMED_TOPICS: usize = 10;
 
+/// The most racks of one entry, whose consumers may share an address and a client id.
+const MAX_RACKS: usize = 8;
+
 /// A leak is suspected while a client has this many connections, most of them idle, and more than ever.
 const MANY_CONNECTIONS: usize = 200;
 
@@ -79,6 +82,7 @@ struct Entry {
     connections: BTreeMap<u64, (Arc<Tally>, bool)>,
     listener: String,
     software: Option<String>,
+    racks: BTreeSet<String>,
     folded_ids: u64,
     usage: Usage,
     topics: BTreeMap<TopicId, TopicUsage>,
@@ -397,6 +401,7 @@ impl Entry {
             connections: BTreeMap::new(),
             listener: String::new(),
             software: None,
+            racks: BTreeSet::new(),
             folded_ids: 0,
             usage: Usage::new(now),
             topics: BTreeMap::new(),
@@ -436,6 +441,7 @@ impl Entry {
             );
         }
         self.add_errors(pending.errors);
+        self.add_racks(pending.rack);
         self.software = pending.software.or(self.software.take());
         self.has_looked_up |= pending.lookups > 0;
         self.lookups += pending.lookups;
@@ -450,6 +456,7 @@ impl Entry {
             self.add_topic(topic_id, topic, budget);
         }
         self.add_errors(other.errors);
+        self.add_racks(other.racks);
         self.listener = other.listener;
         self.software = other.software.or(self.software.take());
         self.throttle = other.throttle.or(self.throttle);
@@ -477,12 +484,21 @@ impl Entry {
         errors.into_iter().for_each(|(code, count)| *self.errors.entry(code).or_default() += count);
     }
 
+    fn add_racks(&mut self, racks: impl IntoIterator<Item = String>) {
+        for rack in racks {
+            if self.racks.len() < MAX_RACKS {
+                self.racks.insert(rack);
+            }
+        }
+    }
+
     fn describe(&self, key: &Key, rates: Client, selection: &Selection<'_>) -> (Client, Vec<TopicSummary>) {
         let client = Client {
             user: printable(key.principal.name()),
             address: key.address.to_string(),
             folded_ids: self.folded_ids,
             software: self.software.clone(),
+            racks: self.racks.clone(),
             connections: self.connections.len() as u64,
             errors: self.errors.iter().map(|(code, count)| (error_name(*code).to_owned(), *count)).collect(),
             has_looked_up: self.has_looked_up,
@@ -629,6 +645,23 @@ mod tests {
             (client.peak_bytes_per_second, client.peak_at_ms, client.last_seen_ms),
             (500.0, Some(-100_000), -100_000)
         );
+    }
+
+    #[test]
+    fn bytes_cross_racks_only_between_two_known_racks_that_differ() {
+        let mut fixture = Fixture::new();
+        for (client_rack, broker_rack, bytes) in [("a", Some("a"), 1), ("b", Some("a"), 20), ("c", None, 300)] {
+            let (tally, _) = fixture.connect(1, "reader");
+            tally.on_rack(client_rack, broker_rack);
+            // The interval ends while the fetch waits.
+            fixture.tick();
+            let mut counts = TopicCounts::default();
+            counts.add(TopicCounter::BytesOut, bytes);
+            tally.on_topic(TopicId::from_random([1; 16]), counts);
+        }
+        let client = &fixture.report().clients[0];
+        assert_eq!(Vec::from_iter(&client.racks), ["a", "b", "c"]);
+        assert_eq!((client.total.bytes_out, client.total.cross_rack_bytes_out), (321, 20));
     }
 
     #[test]

@@ -27,6 +27,8 @@ pub(super) struct Pending {
     pub lacks_topics: bool,
     pub errors: BTreeMap<i16, u64>,
     pub software: Option<String>,
+    /// `client.rack`.
+    pub rack: Option<String>,
     /// The quota that has last delayed it.
     pub quota: Option<&'static str>,
     /// The requests that asked where a topic or a coordinator is.
@@ -35,6 +37,8 @@ pub(super) struct Pending {
     pub local_lookups: u64,
     pub is_past_bootstrap: bool,
     client_id: Option<String>,
+    /// Whether the client and this broker have different racks. It outlasts a collection, because a fetch may wait.
+    is_cross_rack: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -60,14 +64,16 @@ impl Tally {
     /// Call it once for each topic of a request.
     #[inline(never)]
     pub(crate) fn on_topic(&self, topic_id: TopicId, counted: TopicCounts) {
+        let mut pending = self.0.lock();
+        let bytes_out = counted.get(TopicCounter::BytesOut);
         let counts = Counts {
             bytes_in: counted.get(TopicCounter::BytesIn),
             records_in: counted.get(TopicCounter::RecordsIn),
-            bytes_out: counted.get(TopicCounter::BytesOut),
+            bytes_out,
+            cross_rack_bytes_out: if pending.is_cross_rack { bytes_out } else { 0 },
             ..Counts::default()
         };
         let is_write = counted.get(TopicCounter::ProduceRequests) > 0;
-        let mut pending = self.0.lock();
         pending.counts = pending.counts + counts;
         if !is_write && counts.bytes_out + counted.get(TopicCounter::FetchRequests) == 0 {
             return;
@@ -80,6 +86,14 @@ impl Tally {
         topic.counts = topic.counts + Counts { requests: 1, ..counts };
         topic.is_written |= is_write;
         topic.is_read |= !is_write;
+    }
+
+    /// Call it for each Fetch that names a rack, before its topics are counted.
+    #[inline(never)]
+    pub(crate) fn on_rack(&self, client_rack: &str, broker_rack: Option<&str>) {
+        let mut pending = self.0.lock();
+        pending.rack.get_or_insert_with(|| printable(client_rack));
+        pending.is_cross_rack = broker_rack.is_some_and(|rack| rack != client_rack);
     }
 
     #[inline(never)]
@@ -117,6 +131,8 @@ impl Tally {
     }
 
     pub(super) fn take(&self) -> Pending {
-        std::mem::take(&mut *self.0.lock())
+        let mut pending = self.0.lock();
+        let next = Pending { is_cross_rack: pending.is_cross_rack, ..Pending::default() };
+        std::mem::replace(&mut *pending, next)
     }
 }

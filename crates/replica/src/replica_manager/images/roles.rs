@@ -157,6 +157,7 @@ impl RoleAssigner {
         image: &ClusterImage,
         config: Option<&Arc<PartitionConfig>>,
     ) {
+        partition.set_out_of_sync(!state.isr.contains(&self.broker.id()));
         if partition.keep_later_epochs(state.leader_epoch, state.leader.is_some()) {
             return self.fetchers.unfollow(partition.id());
         }

@@ -1,0 +1,22 @@
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.serialization.StringDeserializer;
+
+/** Prints the values of a topic's first partition. The arguments are the brokers, the topic and the consumer's rack. */
+public class ReadInRack {
+    public static void main(String[] arguments) {
+        Map<String, Object> settings = Map.of(
+            "bootstrap.servers", arguments[0], "client.rack", arguments[2], "fetch.max.wait.ms", 20000);
+        try (var consumer = new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer())) {
+            var partition = new TopicPartition(arguments[1], 0);
+            consumer.assign(List.of(partition));
+            consumer.seek(partition, 0);
+            while (true) {
+                consumer.poll(Duration.ofSeconds(1)).forEach(record -> System.out.println(record.value()));
+            }
+        }
+    }
+}
