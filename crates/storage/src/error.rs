@@ -1,10 +1,10 @@
+pub(crate) mod owner;
+
 use std::io;
 use std::path::{Path, PathBuf};
 
 use vltava_host::fs;
 use vltava_types::Offset;
-
-use crate::file::access::explain_denial;
 
 /// Why a storage operation failed.
 #[derive(Debug, thiserror::Error)]
@@ -121,7 +121,7 @@ fn failure(path: &Path, source: io::Error) -> StorageError {
         io::ErrorKind::InvalidFilename | io::ErrorKind::TooManyLinks => {
             StorageError::Foreign { path, reason: source.to_string() }
         }
-        io::ErrorKind::PermissionDenied => StorageError::Io { source: explain_denial(&path, source), path },
+        io::ErrorKind::PermissionDenied => StorageError::Io { source: owner::explain_denial(&path, source), path },
         _ => StorageError::Io { path, source },
     }
 }

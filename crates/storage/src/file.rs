@@ -1,6 +1,5 @@
 //! Single files: their names, descriptors, buffered tails and locks, and the pace of background I/O.
 
-pub(crate) mod access;
 pub(crate) mod checked_file;
 pub(crate) mod import_stage;
 pub(crate) mod lazy_file;

@@ -37,7 +37,6 @@ mod state;
 #[allow(deprecated)]
 pub use compat::{Rival, Throttle};
 pub use error::StorageError;
-pub use file::access::AccessDenied;
 pub use file::names::{METADATA_TOPIC_DIRECTORY, is_log_file};
 pub use file::pacer::{Job as PacedJob, Pacer};
 pub use file::partition_name::{ParsePartitionNameError, PartitionName};
@@ -57,6 +56,7 @@ pub use log::retention::{DeletedFile, DeletedSegments};
 pub use log::scrub::SegmentScrub;
 pub use log::snapshots::PendingSnapshot;
 pub use log::{Appended, Flush, Log, LogOptions, RecoveryCheckpoint, RecoveryPoints};
+pub use log_dir::access::AccessDenied;
 #[cfg(vltava_sim)]
 pub use log_dir::flusher::EARLY_COMMITS;
 pub use log_dir::flusher::{Flushable, Flusher};

@@ -1,5 +1,6 @@
 //! One entry of `log.dirs`: the partitions' directories and the checkpoint files beside them.
 
+pub(crate) mod access;
 mod adoption;
 mod checkpoints;
 mod closing;

@@ -6,9 +6,9 @@ use vltava_host::fs;
 
 use super::{KafkaDirectory, is_directory, list};
 use crate::METADATA_TOPIC_DIRECTORY;
-use crate::file::access::{AccessDenied, Use};
 use crate::file::import_stage::Stage;
 use crate::file::names::{LOG_SUFFIX, OFFSET_INDEX_SUFFIX, TIME_INDEX_SUFFIX, name_of, numbered_file};
+use crate::log_dir::access::{AccessDenied, Use};
 
 impl KafkaDirectory {
     /// Checks all of Kafka's files in a directory, at any stage. The operator's entries, such as `lost+found`, do not

@@ -1,13 +1,14 @@
 //! Explains why this process may not use a directory's files: who owns them, and what the operator can do.
 
+use std::fmt;
 use std::path::{Path, PathBuf};
-use std::{fmt, io};
 
 use rustix::fs::Access;
 use vltava_host::fs;
 
-use super::lock::LOCK_FILE;
 use crate::MetaProperties;
+use crate::error::owner::{User, nearest_owner, owner};
+use crate::file::lock::LOCK_FILE;
 
 /// A file or directory that this process's user may not use. Its message names the owner and the remedy.
 #[derive(Debug, thiserror::Error)]
@@ -20,12 +21,6 @@ pub struct AccessDenied {
     user: User,
     /// Whose data `directory` holds. In Bitnami's image, root owns the directory itself.
     writer: User,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct User {
-    uid: u32,
-    gid: u32,
 }
 
 /// What a process does with a path.
@@ -65,22 +60,6 @@ impl AccessDenied {
     }
 }
 
-/// Adds the owner and a remedy to the denial of an operation on `path`, if that belongs to another user.
-pub(crate) fn explain_denial(path: &Path, denial: io::Error) -> io::Error {
-    let Some((path, owner)) = nearest_owner(path) else { return denial };
-    let user = User::current();
-    if owner.uid == user.uid {
-        return denial;
-    }
-    let message = format!(
-        "{denial}: {} belongs to user {}, and Vltava runs as user {}. Run `chown -R {user}` on the node's directories",
-        path.display(),
-        owner.uid,
-        user.uid
-    );
-    io::Error::new(denial.kind(), message)
-}
-
 impl fmt::Display for AccessDenied {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { owner, user, writer, .. } = self;
@@ -104,31 +83,6 @@ impl fmt::Display for AccessDenied {
             write!(formatter, "{switch}, or run {chown}")
         }
     }
-}
-
-impl User {
-    fn current() -> Self {
-        Self { uid: rustix::process::geteuid().as_raw(), gid: rustix::process::getegid().as_raw() }
-    }
-}
-
-impl fmt::Display for User {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}:{}", self.uid, self.gid)
-    }
-}
-
-/// The path may be missing, and a directory that this user may not enter hides the owners of its entries.
-fn nearest_owner(path: &Path) -> Option<(&Path, User)> {
-    path.ancestors().find_map(|path| Some((path, owner(path)?)))
-}
-
-/// A simulated disk has no owners.
-fn owner(path: &Path) -> Option<User> {
-    if cfg!(vltava_sim) {
-        return None;
-    }
-    rustix::fs::stat(path).ok().map(|status| User { uid: status.st_uid, gid: status.st_gid })
 }
 
 fn is_denied(path: &Path, access: Access) -> bool {
