@@ -335,6 +335,7 @@ def stopped(new_cluster, tmp_path):
 def test_a_return_that_is_killed_at_any_file_step_is_repeated_or_undone(stopped, adopt, report, victim):
     """The two cases take the remedies in another order. One of the nodes makes the plan."""
     vltava, node = stopped.cluster, stopped.cluster.node(victim)
+    notes = "".join(return_to_kafka(it, *TO, "--dry-run") for it in vltava.nodes)
     steps = stopped.file_steps(node, TO)
     expected = stopped.result()
     report(f"{len(steps)} file steps")
@@ -354,7 +355,6 @@ def test_a_return_that_is_killed_at_any_file_step_is_repeated_or_undone(stopped,
         assert stopped.result() == expected, (step, remedy)
         if remedy != "undo" and step != steps[-1]:
             stopped.undo()
-    notes = "vltava.durability"
     kafka = adopt(returned(vltava, jars("4.4"))).start()
     assert_carried_over(stopped.state, kafka, notes)
     stopped.history.go_on(kafka)
