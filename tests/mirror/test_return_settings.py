@@ -1,7 +1,8 @@
-"""Apache Kafka starts from the unedited files of `vltava return-to-kafka`. Each test uses another release."""
+"""Apache Kafka starts from the unedited files of `vltava return-to-kafka`. The tests cover every release."""
 
 import re
 import shlex
+import ssl
 import stat
 import subprocess
 from contextlib import closing
@@ -13,7 +14,7 @@ from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 from mirroring import TIMEOUT, run
 from sources import jars
 
-from harness import certificates
+from harness import certificates, wire
 from harness.commands import run_vltava
 from harness.every_login import MECHANISMS, EveryLogin
 from harness.history import EAGER
@@ -61,6 +62,31 @@ def connect_as(cluster, access):
     for node in cluster.brokers:
         node.connect = lambda timeout=30.0, port=node.port: connect(port, timeout)
     return cluster
+
+
+def connect_with(cluster, authority, identity):
+    """Makes the harness's own requests present a certificate."""
+    context = ssl.create_default_context(cafile=authority.certificate)
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    context.load_cert_chain(identity.certificate, identity.key)
+
+    def connect(port, timeout):
+        connection = wire.Connection(port, timeout)
+        connection.socket = context.wrap_socket(connection.socket, server_hostname="localhost")
+        return connection
+
+    for node in cluster.brokers:
+        node.connect = lambda timeout=30.0, port=node.port: connect(port, timeout)
+    return cluster
+
+
+def issue_for_servers_only(authority, name):
+    identity = authority.issue(name)
+    request, extensions = (authority.directory / f"{name}.{ending}" for ending in ("csr", "ext"))
+    extensions.write_text(extensions.read_text().replace(",clientAuth", ""))
+    certificates.openssl("x509", "-req", "-in", request, "-CA", authority.certificate, "-CAkey", authority.key,
+                         "-set_serial", "1", "-extfile", extensions, "-out", identity.certificate)  # fmt: skip
+    return identity
 
 
 def admin(cluster, settings=None):
@@ -249,3 +275,54 @@ def test_the_cluster_of_the_production_page(new_cluster, leave, tmp_path):
     assert f"# {command}\n" in properties_file(vltava.brokers[0]).read_text()
     run_as_printed(command, tmp_path)
     wait_for("the restored config", lambda: config(client, "orders", UNCLEAN) == "true")
+
+
+@pytest.mark.parametrize(("brokers", "flaw"), [(1, "issuer"), (1, "usage"), (2, "issuer")])
+def test_a_client_listener_that_rejects_its_own_certificate(new_cluster, leave, tmp_path, brokers, flaw):
+    servers, clients, nodes = (certificates.Authority(tmp_path / it, it) for it in ("servers", "clients", "nodes"))
+    issuer = servers if flaw == "issuer" else clients
+    own = issuer.issue("server") if flaw == "issuer" else issue_for_servers_only(issuer, "server")
+    alice = clients.issue("alice")
+    client = {"security.protocol": "SSL", "ssl.ca.location": str(issuer.certificate),
+              "ssl.certificate.location": str(alice.certificate), "ssl.key.location": str(alice.key)}  # fmt: skip
+    of_nodes = nodes.issue("node").settings() | nodes.settings()
+    vltava = new_cluster(brokers)
+    for node in vltava.brokers:
+        node.settings |= own.settings() | clients.settings() | {
+            "listeners": node.settings["listeners"].replace("PLAINTEXT://", "SSL://"),
+            "listener.security.protocol.map": "SSL:SSL,CONTROLLER:SSL",
+            "inter.broker.listener.name": "SSL",
+            "ssl.client.auth": "required",
+            **{f"listener.name.controller.{name}": value for name, value in of_nodes.items()},
+        }  # fmt: skip
+    create_topic(connect_with(vltava, issuer, alice).start(TIMEOUT), "orders", client=client)
+    produce(vltava, "orders", [{"value": b"before"}], **client)
+
+    if brokers > 1:
+        # No listener is left that Kafka's nodes could use.
+        trust = f"listener.name.controller.ssl.truststore.location={clients.certificate}"
+        refusal = return_to_kafka(vltava.brokers[0], "--to", "4.4", "--dry-run", "--override", trust, code=1)
+        assert "must connect to itself with the stores of listener CONTROLLER" in refusal
+
+    kafka, said = leave(vltava, "4.4")
+    assert "gets listener KAFKA_BROKERS" in said
+    connect_with(kafka, issuer, alice).start().wait_in_sync("orders", timeout=TIMEOUT)
+    produce(kafka, "orders", [{"value": b"after"}], **client)
+    assert values(kafka, 2, client) == [b"before", b"after"]
+
+
+def test_brokers_that_advertise_published_ports(new_cluster, leave):
+    vltava = new_cluster(2)
+    create_topic(vltava.start(TIMEOUT), "orders")
+    produce(vltava, "orders", [{"value": b"before"}])
+    vltava.stop()
+    # As inside a container, nothing listens on these ports.
+    for node, port in zip(vltava.brokers, free_ports(2), strict=True):
+        node.settings["advertised.listeners"] = f"PLAINTEXT://localhost:{port}"
+    vltava.start(TIMEOUT).wait_in_sync("orders", timeout=TIMEOUT)
+
+    kafka, said = leave(vltava, "4.4")
+    assert said.count("gets listener KAFKA_BROKERS") >= 2
+    # Kafka starts with only the leader in sync, so the follower must fetch.
+    kafka.start().wait_in_sync("orders", timeout=TIMEOUT)
+    assert len(kafka.topic("orders")[0]["isr"]) == 2

@@ -12,7 +12,9 @@ use vltava_kraft::returning::settings::{self, Certificate, Cluster, Introduction
 use vltava_kraft::returning::{Findings, configs};
 use vltava_metadata::ClusterImage;
 use vltava_security::sasl::{JaasFile, LoginModule};
-use vltava_security::tls::StoreKind;
+use vltava_security::tls::{Acceptor, Connector, StoreKind};
+
+const HANDSHAKE_BUFFER_BYTES: usize = 64 * 1024;
 
 pub(super) fn introduce(
     config: &BrokerConfig,
@@ -70,11 +72,25 @@ fn certificates(config: &BrokerConfig, security: &Security) -> BTreeMap<String, 
         let mut certificate = Certificate::default();
         if let Some(tls) = security.listener(name).and_then(|listener| listener.tls()) {
             let host = &config.listener(name).unwrap_or(&config.peer).advertised.host;
-            certificate.lacks_host = tls.missing_name_warning(host).is_some();
+            certificate.handshake_failure = connect_to_itself(config, name, tls, host).err().map(|it| it.to_string());
             certificate.principal = tls.principal_of(&info.subject).ok().map(|principal| principal.as_str().to_owned());
         }
         certificate.subject = info.subject;
         certificates.insert(name.to_owned(), certificate);
     }
     certificates
+}
+
+/// A TLS handshake in memory, with the listener's stores on both sides.
+fn connect_to_itself(config: &BrokerConfig, listener: &str, acceptor: &Acceptor, host: &str) -> anyhow::Result<()> {
+    let connector = Connector::new(&|name| config.listener_setting(listener, name).map(str::to_owned))?;
+    let handshake = || -> anyhow::Result<()> {
+        let (client, server) = tokio::io::duplex(HANDSHAKE_BUFFER_BYTES);
+        let (connect, accept) = (Box::pin(connector.connect(host, client)), Box::pin(acceptor.accept(server)));
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
+        runtime.block_on(futures::future::try_join(connect, accept))?;
+        Ok(())
+    };
+    // The caller's thread may belong to a runtime, and could then not block on another.
+    std::thread::scope(|scope| scope.spawn(handshake).join()).expect("a handshake does not panic")
 }

@@ -4,7 +4,9 @@ use vltava_config::{BrokerConfig, HostPort, Listener, SecurityProtocol};
 
 use super::Cluster;
 use super::file::{File, prefixed};
-use super::nodes::{self, BROKER_MISNAMED, BROKER_SPARE_PORT, BrokerAccess, CONTROLLER_ADDRESS, Plan};
+use super::nodes::{
+    self, BROKER_SPARE_PORT, BrokerAccess, CONTROLLER_ADDRESS, CONTROLLER_FAILURE, PEER_FAILURE, Plan, Route,
+};
 use crate::returning::Findings;
 
 const NEW_BROKER_LISTENER: &str = "KAFKA_BROKERS";
@@ -80,20 +82,22 @@ fn inter_broker_listener(
     file: &mut File,
     findings: &mut Findings,
 ) -> Option<Listener> {
-    let (name, node_id) = (&present.name, config.node_id);
-    let own = cluster.nodes.get(&node_id)?;
-    let has_tls = present.security_protocol.uses_tls() && !plan.is_alone;
-    if has_tls && own.contains_key(BROKER_MISNAMED) {
-        findings.refuse(format_args!(
-            "Kafka's brokers connect to each other on listener {name}, where the certificate of broker {node_id} lacks \
-             the advertised host name. Replace the certificate, or choose another listener on all nodes with \
-             --override inter.broker.listener.name=NAME"
-        ));
-    }
-    if has_tls && !nodes::has_trust(config, name) {
+    let own = cluster.nodes.get(&config.node_id)?;
+    let peer = as_advertised(config, cluster, &config.peer);
+    let (source, has_tls) = match plan.route {
+        Route::InterBroker => (present, present.security_protocol.uses_tls()),
+        Route::Peer { has_tls } => (&peer, has_tls),
+        Route::Loopback => (present, false),
+    };
+    if plan.route == (Route::Peer { has_tls: true })
+        && let Some(failure) = own.get(PEER_FAILURE)
+    {
+        refuse_stores(config, &source.name, failure, findings);
+    } else if has_tls && !nodes::has_trust(config, &source.name) {
         findings.note(format_args!(
-            "Kafka's brokers connect to each other on listener {name}, which has no trust store. Unless Java trusts \
-             their certificates' issuer, set ssl.truststore.location"
+            "Kafka's brokers connect to each other with the settings of listener {}, which has no trust store. Unless \
+             Java trusts their certificates' issuer, set ssl.truststore.location",
+            source.name
         ));
     }
     if plan.brokers != BrokerAccess::NewListener {
@@ -102,22 +106,18 @@ fn inter_broker_listener(
     let port = own.get(BROKER_SPARE_PORT)?.parse().ok()?;
     let mut listener = Listener {
         name: NEW_BROKER_LISTENER.to_owned(),
-        bind: HostPort { host: present.bind.host.clone(), port },
-        advertised: HostPort { host: present.advertised.host.clone(), port },
+        bind: HostPort { host: source.bind.host.clone(), port },
+        advertised: HostPort { host: source.advertised.host.clone(), port },
         security_protocol: nodes::protocol(has_tls, true),
     };
-    if plan.is_alone {
+    let is_local = plan.route == Route::Loopback;
+    if is_local {
         listener.bind = loopback(port);
         listener.advertised = loopback(port);
     }
-    copy_tls_settings(config, name, present.security_protocol, &listener, file);
-    report_new(
-        config,
-        plan,
-        &listener,
-        &format!("Kafka's brokers cannot use listener {name} among themselves"),
-        findings,
-    );
+    copy_tls_settings(config, &source.name, source.security_protocol, &listener, file);
+    let reason = format!("Kafka's brokers cannot use listener {} among themselves", present.name);
+    report_new(config, is_local, &listener, &reason, findings);
     Some(listener)
 }
 
@@ -130,8 +130,9 @@ fn controller_listener(
 ) -> Listener {
     let source = nodes::node_listener(config);
     let name = nodes::first_voter(cluster).and_then(|voter| voter.get(nodes::CONTROLLER_LISTENER));
-    let address = cluster.nodes.get(&config.node_id).and_then(|own| HostPort::parse(own.get(CONTROLLER_ADDRESS)?));
-    let advertised = address.expect("a node has its own introduction");
+    let own = cluster.nodes.get(&config.node_id).expect("a node has its own introduction");
+    let advertised = own.get(CONTROLLER_ADDRESS).and_then(|address| HostPort::parse(address));
+    let advertised = advertised.expect("every introduction has it");
     let present = source.bind.clone().filter(|_| source.is_controller_listener);
     let is_new = present.is_none();
     let mut listener = Listener {
@@ -150,10 +151,25 @@ fn controller_listener(
         }
     }
     copy_tls_settings(config, &source.name, source.security_protocol, &listener, file);
-    if is_new && cluster.voters.contains(&config.node_id) {
-        report_new(config, plan, &listener, "Kafka's controllers need a listener of their own", findings);
+    let is_voter = cluster.voters.contains(&config.node_id);
+    if is_new && is_voter {
+        report_new(config, plan.is_alone, &listener, "Kafka's controllers need a listener of their own", findings);
+    }
+    // Kafka's broker reaches even the controller in its own process through the listener.
+    let connects_to_itself = is_voter && config.roles.broker && plan.controller_protocol.uses_tls();
+    if connects_to_itself && let Some(failure) = own.get(CONTROLLER_FAILURE) {
+        refuse_stores(config, &source.name, failure, findings);
     }
     listener
+}
+
+fn refuse_stores(config: &BrokerConfig, listener: &str, failure: &str, findings: &mut Findings) {
+    findings.refuse(format_args!(
+        "Kafka's node {} must connect to itself with the stores of listener {listener}. They need a certificate that \
+         names the advertised host and allows serverAuth (with ssl.client.auth also clientAuth), and a trust store \
+         with its issuer. With the present ones, {failure}",
+        config.node_id
+    ));
 }
 
 fn copy_tls_settings(config: &BrokerConfig, source: &str, protocol: SecurityProtocol, to: &Listener, file: &mut File) {
@@ -173,9 +189,9 @@ fn copy_tls_settings(config: &BrokerConfig, source: &str, protocol: SecurityProt
     }
 }
 
-fn report_new(config: &BrokerConfig, plan: &Plan, listener: &Listener, reason: &str, findings: &mut Findings) {
-    let access = if plan.is_alone { "of localhost" } else { "and only the other nodes must reach it" };
-    let separator = if plan.is_alone { "" } else { "," };
+fn report_new(config: &BrokerConfig, is_local: bool, listener: &Listener, reason: &str, findings: &mut Findings) {
+    let access = if is_local { "of localhost" } else { "and only the other nodes must reach it" };
+    let separator = if is_local { "" } else { "," };
     findings.note(format_args!(
         "{reason}. Node {} gets listener {} on port {}{separator} {access}",
         config.node_id, listener.name, listener.bind.port

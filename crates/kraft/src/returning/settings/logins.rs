@@ -15,7 +15,7 @@ use vltava_metadata::scram::{ScramCredential, ScramMechanism};
 
 use super::file::{File, prefixed};
 use super::listeners::KafkaListener;
-use super::nodes::{self, BrokerAccess, Plan};
+use super::nodes::{self, BrokerAccess, Plan, Route};
 use super::{Cluster, Referenced};
 use crate::returning::Findings;
 
@@ -89,7 +89,8 @@ pub(super) fn write(
             };
             file.set(&format!("sasl.mechanism.{role}.protocol"), mechanism);
             add_login(entries.entry(mechanism).or_default(), mechanism, user(cluster), derive(cluster, purpose));
-            if mechanism == PLAIN && listener.protocol == SecurityProtocol::SaslPlaintext && !plan.is_alone {
+            let is_local = plan.is_alone || (role == "inter.broker" && plan.route == Route::Loopback);
+            if mechanism == PLAIN && listener.protocol == SecurityProtocol::SaslPlaintext && !is_local {
                 findings.note(format_args!(
                     "Kafka's nodes log in to listener {name} with PLAIN, which shows their password to the network"
                 ));

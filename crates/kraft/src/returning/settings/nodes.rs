@@ -25,6 +25,8 @@ pub(super) const CONTROLLER_ADDRESS: &str = "controller.address";
 pub(super) const CONTROLLER_LISTENER: &str = "controller.listener";
 /// The node has no controller listener yet, or it could not connect to its own.
 const CONTROLLER_UNUSABLE: &str = "controller.unusable";
+/// Why the listener's TLS handshake with itself fails.
+pub(super) const CONTROLLER_FAILURE: &str = "controller.failure";
 const CONTROLLER_TLS: &str = "controller.tls";
 /// Absent if the node needs the login.
 const CONTROLLER_PRINCIPAL: &str = "controller.principal";
@@ -33,8 +35,14 @@ const CONTROLLER_PRINCIPAL: &str = "controller.principal";
 const BROKER_ACCESS: &str = "broker.access";
 /// The broker could not connect to its own inter-broker listener.
 const BROKER_UNUSABLE: &str = "broker.unusable";
-pub(super) const BROKER_MISNAMED: &str = "broker.misnamed";
+/// Only brokers on the same host can reach the advertised address of the inter-broker listener.
+const BROKER_LOOPBACK: &str = "broker.loopback";
+/// The inter-broker listener has TLS and no trust store, and Java may have other roots than this machine.
+const BROKER_WITHOUT_TRUST: &str = "broker.without.trust";
 pub(super) const BROKER_SPARE_PORT: &str = "broker.spare.port";
+/// Of the listener on which Vltava has replicated.
+const PEER_TLS: &str = "peer.tls";
+pub(super) const PEER_FAILURE: &str = "peer.failure";
 
 /// Vltava's brokers enforce these, and Kafka's controllers do too. A controller without the authorizer would let every
 /// client change topics and configs. A broker's introduction has them under their own names.
@@ -48,8 +56,8 @@ pub struct Certificate {
     pub subject: String,
     /// By the listener's mapping rules, if the node binds the listener.
     pub principal: Option<String>,
-    /// Whether it lacks the host name that the node advertises for the listener.
-    pub lacks_host: bool,
+    /// Why a client with the listener's own stores cannot connect to its advertised host. Kafka's nodes are such clients.
+    pub handshake_failure: Option<String>,
 }
 
 /// The same on all nodes.
@@ -58,6 +66,7 @@ pub(super) struct Plan {
     pub is_alone: bool,
     pub controller_protocol: SecurityProtocol,
     pub brokers: BrokerAccess,
+    pub route: Route,
     /// The principals of certificates that become super users.
     pub principals: BTreeSet<String>,
 }
@@ -74,6 +83,18 @@ pub(super) enum BrokerAccess {
     NewListener,
 }
 
+/// Where brokers connect to each other. A new listener takes its host and its TLS settings from there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Route {
+    InterBroker,
+    /// The listener on which Vltava has replicated. It has TLS if it had on all brokers.
+    Peer {
+        has_tls: bool,
+    },
+    /// The only broker connects to itself, without TLS.
+    Loopback,
+}
+
 /// `certificates` are by listener. `spare_ports` are free, and differ from those of other nodes on this machine.
 #[must_use]
 pub fn introduction(
@@ -83,9 +104,8 @@ pub fn introduction(
 ) -> Introduction {
     let mut introduction = Introduction::new();
     let mut tell = |key: &str, value: &str| introduction.insert(key.to_owned(), value.to_owned());
-    let cannot_verify = |listener: &str| {
-        certificates.get(listener).is_some_and(|own| is_misnamed(config, listener, own) || !has_trust(config, listener))
-    };
+    let failure = |listener: &str| certificates.get(listener).and_then(|own| own.handshake_failure.as_deref());
+    let lacks_trust = |listener: &str| certificates.contains_key(listener) && !has_trust(config, listener);
     let source = node_listener(config);
     let is_taken = |name| config.listener(name).is_some();
     let new_name = if is_taken("CONTROLLER") { "KRAFT_CONTROLLER" } else { "CONTROLLER" };
@@ -99,8 +119,11 @@ pub fn introduction(
         None => HostPort { host, port: spare_ports[0] },
     };
     tell(CONTROLLER_ADDRESS, &address.to_string());
-    if !source.is_controller_listener || cannot_verify(&source.name) {
+    if !source.is_controller_listener || failure(&source.name).is_some() || lacks_trust(&source.name) {
         tell(CONTROLLER_UNUSABLE, "");
+    }
+    if let Some(failure) = failure(&source.name) {
+        tell(CONTROLLER_FAILURE, failure);
     }
     if source.security_protocol.uses_tls() {
         tell(CONTROLLER_TLS, "");
@@ -117,13 +140,22 @@ pub fn introduction(
                 tell(name, value);
             }
         }
-        if certificate.is_some_and(|own| is_misnamed(config, &listener.name, own)) {
-            tell(BROKER_MISNAMED, "");
+        if lacks_trust(&listener.name) {
+            tell(BROKER_WITHOUT_TRUST, "");
+        }
+        if listener.advertised.is_loopback() {
+            tell(BROKER_LOOPBACK, "");
         }
         // A container's published port does not exist inside it.
         let is_published = listener.advertised.is_loopback() && listener.advertised.port != listener.bind.port;
-        if is_published || cannot_verify(&listener.name) {
+        if is_published || failure(&listener.name).is_some() {
             tell(BROKER_UNUSABLE, "");
+        }
+        if config.peer.security_protocol.uses_tls() {
+            tell(PEER_TLS, "");
+        }
+        if let Some(failure) = failure(&config.peer.name) {
+            tell(PEER_FAILURE, failure);
         }
     }
     introduction
@@ -161,7 +193,9 @@ impl Plan {
         principals.remove(ANONYMOUS);
         let accesses = Vec::from_iter(all().filter_map(|node| node.get(BROKER_ACCESS).map(String::as_str)));
         let mechanisms = BTreeSet::from_iter(accesses.iter().filter_map(|access| access.strip_prefix("sasl ")));
-        let brokers = if is_alone && any_has(BROKER_UNUSABLE) {
+        let detour = detour(cluster);
+        let route = detour.unwrap_or(if is_alone { Route::Loopback } else { Route::InterBroker });
+        let brokers = if detour.is_some() {
             BrokerAccess::NewListener
         } else if !mechanisms.is_empty() {
             let is_common = |scram: &ScramMechanism| mechanisms.iter().all(|name| *name == scram.name());
@@ -173,12 +207,28 @@ impl Plan {
         } else {
             BrokerAccess::NewListener
         };
-        Self { is_alone, controller_protocol, brokers, principals }
+        Self { is_alone, controller_protocol, brokers, route, principals }
     }
 
     pub fn needs_login(&self) -> bool {
         self.controller_protocol.uses_sasl() || self.brokers != BrokerAccess::Unchanged
     }
+}
+
+/// `None` if Kafka's brokers can connect to themselves and to each other on the inter-broker listener.
+fn detour(cluster: &Cluster<'_>) -> Option<Route> {
+    let introductions = || cluster.nodes.values().filter(|node| node.contains_key(BROKER_ACCESS));
+    let any_has = |key: &str| introductions().any(|node| node.contains_key(key));
+    let registered = || cluster.image.brokers.values().filter(|node| node.is_broker);
+    if registered().count() <= 1 {
+        return (any_has(BROKER_UNUSABLE) || any_has(BROKER_WITHOUT_TRUST)).then_some(Route::Loopback);
+    }
+    // Containers may bind the very ports that they publish, so only their peer hosts show that they are apart.
+    let peers = registered().map(|node| HostPort { host: node.peer.host.clone(), port: node.peer.port });
+    let hosts = BTreeSet::from_iter(peers.filter(|peer| !peer.is_loopback()).map(|peer| peer.host));
+    let is_unreachable = any_has(BROKER_LOOPBACK) && 1 < hosts.len();
+    let has_tls = introductions().all(|node| node.contains_key(PEER_TLS));
+    (is_unreachable || any_has(BROKER_UNUSABLE)).then_some(Route::Peer { has_tls })
 }
 
 /// For a dedicated controller.
@@ -217,11 +267,6 @@ pub(super) fn has_trust(config: &BrokerConfig, listener: &str) -> bool {
     is_set("ssl.truststore.location") || is_set("ssl.truststore.certificates")
 }
 
-fn is_misnamed(config: &BrokerConfig, listener: &str, own: &Certificate) -> bool {
-    let algorithm = config.listener_setting(listener, "ssl.endpoint.identification.algorithm");
-    own.lacks_host && algorithm.is_none_or(|algorithm| !algorithm.trim().is_empty())
-}
-
 /// `None` if the node needs the login.
 fn controller_principal(config: &BrokerConfig, listener: &NodeListener, own: Option<&Certificate>) -> Option<String> {
     if listener.security_protocol.uses_sasl() {
@@ -243,6 +288,10 @@ fn broker_access(config: &BrokerConfig, name: &str, protocol: SecurityProtocol, 
         let enabled = accepted_mechanisms(config, name);
         let preferred = ["SCRAM-SHA-512", "SCRAM-SHA-256"].into_iter().find(|scram| enabled.contains(scram));
         return format!("sasl {}", preferred.unwrap_or("PLAIN"));
+    }
+    // Kafka closes a connection whose certificate matches no mapping rule, even without an authorizer.
+    if config.authenticates(name, protocol) && own.is_some_and(|own| own.principal.is_none()) {
+        return "ambiguous".to_owned();
     }
     let Some(authorizer) = authorizer(&config.properties) else { return "open".to_owned() };
     if !config.authenticates(name, protocol) {
