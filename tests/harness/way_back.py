@@ -12,14 +12,22 @@ from .processes import Broker, Cluster, binary
 
 
 def return_to_kafka(node: Broker, *options: str, code: int | None = 0) -> str:
-    """Everything that the command prints with the node's settings. For `--dry-run` and `--undo`, which are local."""
+    """Everything that the command prints with the node's settings. It must not wait for another node."""
     done = run_vltava(*arguments(node), *options, code=code)
     return done.stdout + done.stderr
 
 
 def convert(cluster: Cluster, release: str = "4.4", *options: str, code: int = 0) -> list[str]:
+    return on_all_nodes(cluster, "--to", release, *options, code=code)
+
+
+def undo(cluster: Cluster, code: int = 0) -> list[str]:
+    return on_all_nodes(cluster, "--undo", code=code)
+
+
+def on_all_nodes(cluster: Cluster, *options: str, code: int) -> list[str]:
     """Runs the command on all nodes at once, and returns what each has printed."""
-    commands = [Command(node, "--to", release, *options) for node in cluster.nodes]
+    commands = [Command(node, *options) for node in cluster.nodes]
     try:
         return [command.finish(code) for command in commands]
     finally:

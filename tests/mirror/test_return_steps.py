@@ -24,7 +24,7 @@ from harness.processes import replicated_on, wait_for
 from harness.startup import refusal
 from harness.takeover import checksums, directories, import_kafka, successor
 from harness.topics import consume, create_topic, produce
-from harness.way_back import Command, convert, properties_file, return_to_kafka, returned
+from harness.way_back import Command, convert, properties_file, return_to_kafka, returned, undo
 
 TO = ("--to", "4.4")
 #: A kill before any other system call leaves the same files as one before the next of these.
@@ -77,10 +77,37 @@ def test_a_dry_run_changes_nothing_and_an_undo_restores_everything(new_cluster, 
     convert(vltava, "4.4", "--output", str(tmp_path / "server.properties"))
     assert "node.id=1\n" in (tmp_path / "server.properties").read_text() and not properties_file(node).exists()
     assert "with --undo on all nodes" in refusal(node)
-    return_to_kafka(node, "--undo")
+    undo(vltava)
     assert checksums(vltava) == originals
     assert_carried_over(before, vltava.start())
     history.go_on(vltava)
+
+
+def test_no_node_undoes_a_return_once_kafka_has_started_on_any(start):
+    vltava = filled(start(brokers=3))
+    vltava.stop()
+    originals = checksums(vltava)
+    convert(vltava)
+    first, second, third = vltava.nodes
+    # A record in Kafka's metadata log stands for its start.
+    segments = [node.data / "__cluster_metadata-0" / f"{0:020}.log" for node in (first, second)]
+    for segment in segments:
+        segment.write_bytes(b"record")
+    before = checksums(vltava)
+    for said in [*undo(vltava, code=1), *convert(vltava, code=1)]:
+        assert re.search("Kafka has started on nodes 1, 2, .* Start Kafka on every node", said), said
+    assert "the return is final" in return_to_kafka(first, "--undo", "--force", code=1)
+    assert checksums(vltava) == before
+
+    # Kafka has not started, and the nodes are undone, interrupted and completed.
+    for segment in segments:
+        segment.unlink()
+    return_to_kafka(first, "--undo", "--force")
+    (stage,) = second.data.glob("vltava-returned-*")
+    stage.rename(second.data / "vltava-return-writing")
+    assert properties_file(third).exists()
+    undo(vltava)
+    assert checksums(vltava) == originals
 
 
 @pytest.mark.long
@@ -251,8 +278,8 @@ def test_kafka_ends_the_undo_and_the_next_return_needs_a_finalized_import(start,
     for node in reversed(kafka.nodes):
         node.stop()
     originals = checksums(kafka)
-    for node in vltava.nodes:
-        assert "Kafka has" in return_to_kafka(node, "--undo", code=1)
+    for node, said in zip(vltava.nodes, undo(vltava, code=1), strict=True):
+        assert "Kafka has started" in said
         assert "vltava.import.kafka=true" in refusal(node)
     convert(vltava, code=1)
     assert checksums(kafka) == originals
@@ -317,8 +344,7 @@ class Stopped:
                 for path, digest in found.items()}
 
     def undo(self):
-        for node in self.cluster.nodes:
-            return_to_kafka(node, "--undo")
+        undo(self.cluster)
         assert checksums(self.cluster) == self.originals
 
 
@@ -371,8 +397,14 @@ def test_an_undo_that_is_killed_at_any_file_step_is_repeated(stopped, report):
     for index, step in enumerate(steps):
         convert(vltava)
         code, (other,) = stopped.run(node, ["--undo"], *step)
-        assert code == -signal.SIGKILL and other.finish(), step
-        if index % 2:
+        assert code == -signal.SIGKILL, step
+        if index % 3 == 0:
+            again = Command(node, "--undo")
+            assert other.finish() and again.finish(), step
+            assert checksums(vltava) == stopped.originals, step
+            continue
+        other.kill()
+        if index % 3 == 1:
             convert(vltava)
             assert stopped.result() == expected, step
         stopped.undo()

@@ -1,10 +1,12 @@
 //! Turns the directories of a stopped cluster into Apache Kafka's (ADR 32).
 //!
 //! 1. Every node locks its directories, and reports to the voters.
-//! 2. Once all have, the voter with the most recent metadata log asks each to describe its logs. A node first undoes an
-//!    earlier return, so a repeated command starts over.
+//! 2. Once all have, the voter with the most recent metadata log asks each whether Kafka has started on it, and then to
+//!    describe its logs. A node first undoes an earlier return, so a repeated command starts over.
 //! 3. That voter makes the plan. A refusal up to here changes nothing.
 //! 4. Every node converts its directories. Only then does any of them report success.
+//!
+//! An undo takes the same steps, but ends once every node has undone the return.
 //!
 //! `vltava_kraft::returning` makes the decisions, and `vltava_storage::returning` changes the files.
 
@@ -16,14 +18,16 @@ mod participant;
 mod wire;
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
+use anyhow::{Context as _, bail, ensure};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use vltava_broker::config::BrokerConfig;
 use vltava_broker::security::Security;
+use vltava_host::log::info;
 use vltava_kraft::founder::Report;
 use vltava_kraft::returning::{check_cluster, check_logs, check_stop, configs, metadata_end, queues};
 use vltava_quorum::recovery::SurvivingLog;
@@ -38,6 +42,9 @@ pub use vltava_kraft::returning::{Findings, Release};
 
 /// Lets the last answer reach the voter, which would otherwise wait for it a little.
 const LAST_ANSWER: Duration = Duration::from_millis(500);
+
+/// How long a node on which Kafka has started stays, only to tell the others.
+const FINAL_WAIT: Duration = Duration::from_secs(30);
 
 /// What a dry run has found on one node.
 #[non_exhaustive]
@@ -59,7 +66,7 @@ pub fn preview(config: BrokerConfig, release: Release, output: &Output) -> anyho
     let (config, metadata) = (directories.config(), directories.metadata()?);
     let mut findings = Findings::default();
     let security = Security::load(config)?;
-    let (node, _) = participant::describe(&directories, &metadata, release, &security, &mut findings)?;
+    let (node, _) = participant::describe(&directories, &metadata, release, &security, &[], &mut findings)?;
     let (image, node_id) = (&metadata.image, config.node_id);
     check_cluster(image, release, &mut findings);
     check_logs(image, node_id, &node, &mut findings);
@@ -80,24 +87,95 @@ pub fn preview(config: BrokerConfig, release: Release, output: &Output) -> anyho
 
 /// Returns once every node has converted its directories, or with the refusals of all nodes.
 pub async fn run(directories: Directories, release: Release, output: Output) -> anyhow::Result<Findings> {
+    if !directories.has_kafka_started()? {
+        output.check(directories.config())?;
+        output.probe(directories.config())?;
+    }
+    take_part(directories, Goal::Return(release), output).await
+}
+
+/// Returns once every node's directories are Vltava's. A node that has nothing to undo takes part too, because the
+/// others must hear from it.
+pub async fn undo(mut directories: Directories, output: Output) -> anyhow::Result<()> {
+    if !directories.is_returning() {
+        undo_alone(&mut directories, &output)?;
+    }
+    let findings = take_part(directories, Goal::Undo, output).await?;
+    ensure!(findings.refusals.is_empty(), "the other nodes have not run --undo. Run it on all nodes");
+    Ok(())
+}
+
+/// Does not ask whether Kafka has started on another node.
+pub fn undo_alone(directories: &mut Directories, output: &Output) -> anyhow::Result<()> {
+    directories.undo()?;
+    output.remove(directories.config()).context("cannot remove Kafka's properties file")
+}
+
+#[derive(Clone, Copy)]
+enum Goal {
+    Return(Release),
+    Undo,
+}
+
+impl Goal {
+    /// Ends the log message of a node that waits.
+    fn advice(self, directories: &Directories) -> &'static str {
+        match (self, directories.is_returning()) {
+            (Self::Return(_), false) => "",
+            (Self::Return(_), true) => {
+                ". This node's directories are Kafka's already. If the last command has succeeded on any node, it has \
+                 on all: stop this one, and start Kafka"
+            }
+            (Self::Undo, false) => {
+                ". This node's directories are Vltava's already. If those of all nodes are, stop this command, and \
+                 start Vltava"
+            }
+            (Self::Undo, true) => {
+                ". If Kafka has started on any node, the return is final: stop this command, and start Kafka here too"
+            }
+        }
+    }
+}
+
+impl fmt::Display for Goal {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self {
+            Self::Return(_) => "the return to Kafka",
+            Self::Undo => "the undo",
+        })
+    }
+}
+
+/// Has the nodes on which Kafka is known to have started.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "Kafka has started on nodes {}, so the return is final; nothing was changed. Start Kafka on every node. To come \
+     back to Vltava, import the cluster after that; see docs/start/import.md",
+    founder::list(.0.iter().copied())
+)]
+struct Final(Vec<BrokerId>);
+
+async fn take_part(directories: Directories, goal: Goal, output: Output) -> anyhow::Result<Findings> {
     let (config, metadata) = (directories.config().clone(), Arc::new(directories.metadata()?));
-    directories.check_kafka_has_not_started()?;
-    output.check(&config)?;
-    output.probe(&config)?;
+    let is_final = directories.has_kafka_started()?;
+    if is_final {
+        info!("Kafka has started on this node, which waits up to {FINAL_WAIT:?} to tell the others");
+    }
     let security = Arc::new(Security::load(&config)?);
     security.install();
     security.follow_users(watch::channel(Arc::new(metadata.image.clone())).1);
-    let is_repeated = directories.is_returning();
+    let advice = if is_final { "" } else { goal.advice(&directories) };
     let participant =
-        Arc::new(Participant::new(directories, Arc::clone(&metadata), release, output, Arc::clone(&security)));
+        Arc::new(Participant::new(directories, Arc::clone(&metadata), goal, output, Arc::clone(&security)));
     let answering = Arc::clone(&participant);
-    let member = member(&config, &metadata, Arc::new(move |question| answering.answer(question)));
+    let member = member(&config, &metadata, goal, Arc::new(move |question| answering.answer(question)));
     let exchange = Exchange::open(&config, &security, member).await?;
-    let founder = founder::Founder { exchange: &exchange, metadata: &metadata, node_id: config.node_id, release };
+    let founder = founder::Founder { exchange: &exchange, metadata: &metadata, node_id: config.node_id, goal };
     // Only the chosen voter's wait ends. It must tell all other nodes the outcome before it exits.
     let is_founder = tokio::select! {
-        () = founder.wait_to_be_chosen(is_repeated) => true,
+        () = founder.wait_to_be_chosen(advice) => true,
         _ = participant.outcome() => false,
+        () = sleep(FINAL_WAIT), if is_final => bail!(Final(vec![config.node_id])),
     };
     if is_founder {
         founder.lead().await;
@@ -106,11 +184,16 @@ pub async fn run(directories: Directories, release: Release, output: Output) -> 
     }
     let outcome = participant.outcome().await;
     exchange.close().await;
-    if let Some(failure) = outcome.failure {
-        bail!(
+    ensure!(outcome.kafka_nodes.is_empty(), Final(outcome.kafka_nodes.into_iter().map(BrokerId).collect()));
+    match (outcome.failure, goal) {
+        (Some(failure), Goal::Return(_)) => bail!(
             "{failure}. The return is interrupted. Remove the cause, and run the command again on all nodes, or run it \
              with --undo on all nodes"
-        );
+        ),
+        (Some(failure), Goal::Undo) => {
+            bail!("{failure}. The undo is interrupted. Remove the cause, and run the command again on all nodes")
+        }
+        (None, _) => {}
     }
     let mut findings = participant.findings();
     findings.notes.extend(outcome.notes);
@@ -123,7 +206,7 @@ fn nodes_of(metadata: &SurvivingLog) -> BTreeSet<BrokerId> {
     metadata.voters.iter().chain(metadata.image.brokers.keys()).copied().collect()
 }
 
-fn member(config: &BrokerConfig, metadata: &SurvivingLog, answerer: Answerer) -> Member {
+fn member(config: &BrokerConfig, metadata: &SurvivingLog, goal: Goal, answerer: Answerer) -> Member {
     let image = &metadata.image;
     let address_of = |id: &BrokerId| image.broker(*id).map(|node| node.peer.clone());
     let configured = config.quorum.voters.values().chain(&config.quorum.bootstrap_servers);
@@ -134,8 +217,8 @@ fn member(config: &BrokerConfig, metadata: &SurvivingLog, answerer: Answerer) ->
     }
     Member {
         report: Report {
-            // An import must not take this node for one of its own.
-            cluster_id: format!("{} returning", image.cluster_id),
+            // An import, a return and an undo must not take each other's nodes for their own.
+            cluster_id: format!("{} {goal}", image.cluster_id),
             log_end: metadata_end(image),
             min_insync_replicas: 0,
             lost: BTreeSet::new(),

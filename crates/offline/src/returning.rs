@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use clap::Args;
 use vltava_broker::config::BrokerConfig;
 use vltava_cli::console::Console;
@@ -25,9 +25,12 @@ pub struct ReturnArguments {
     /// Show what would not carry over, and what this node would refuse. Changes nothing, and the node may be running.
     #[arg(long)]
     dry_run: bool,
-    /// Give this node's directories back to Vltava, unless Kafka has started on them.
+    /// Give the directories back to Vltava, unless Kafka has started on any node. Run it on all nodes together.
     #[arg(long, conflicts_with = "dry_run")]
     undo: bool,
+    /// Undo without asking the other nodes, because one is gone for good. Loses records if Kafka has started on any.
+    #[arg(long, requires = "undo", conflicts_with_all = ["to", "dry_run"])]
+    force: bool,
 }
 
 const REFUSED: &str = "the cluster cannot return to Kafka yet; nothing was changed";
@@ -37,13 +40,25 @@ pub fn run(arguments: &ReturnArguments, console: &mut Console<'_>) -> anyhow::Re
     match arguments.to.filter(|_| !arguments.undo) {
         Some(release) if arguments.dry_run => preview(arguments.config()?, release, &output, console),
         Some(release) => convert(arguments, release, output, console),
-        None => undo(arguments.config()?, &output, console),
+        None => undo(arguments, output, console),
     }
 }
 
 impl ReturnArguments {
     fn config(&self) -> anyhow::Result<BrokerConfig> {
         Ok(settings::read_from(self.file.as_deref(), &self.overrides)?.config)
+    }
+
+    /// Undoes an interrupted return or undo, because the exchange needs the metadata log in one place.
+    fn lock(&self) -> anyhow::Result<Directories> {
+        let mut directories = Directories::lock(self.config()?)?;
+        if !directories.is_interrupted() {
+            return Ok(directories);
+        }
+        directories.undo()?;
+        drop(directories);
+        // Some settings depend on the files that have just come back.
+        Directories::lock(self.config()?)
     }
 }
 
@@ -70,36 +85,34 @@ fn convert(
     console: &mut Console<'_>,
 ) -> anyhow::Result<()> {
     logging::init(None)?;
-    let mut directories = Directories::lock(arguments.config()?)?;
-    if directories.is_interrupted() {
-        directories.undo()?;
-        drop(directories);
-        // Some settings depend on the files that have just come back.
-        directories = Directories::lock(arguments.config()?)?;
-    }
+    let directories = arguments.lock()?;
     let properties = output.path(directories.config())?;
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    let findings = runtime.block_on(returning::run(directories, release, output));
-    runtime.shutdown_background();
-    print(&findings?, console)?;
+    print(&block_on(returning::run(directories, release, output))?, console)?;
     Ok(console.line(format_args!(
         "Every node's directories are Kafka's. On this node, start Kafka {release} with\n  kafka-server-start.sh {}\n\
-         Until Kafka has started, --undo gives them back. Afterwards you may remove vltava-returned-*-stray from each, \
-         while Kafka is stopped.",
+         Until Kafka has started, --undo on all nodes gives them back. Afterwards you may remove \
+         vltava-returned-*-stray from each, while Kafka is stopped.",
         properties.display()
     ))?)
 }
 
-fn undo(config: BrokerConfig, output: &Output, console: &mut Console<'_>) -> anyhow::Result<()> {
-    let mut directories = Directories::lock(config)?;
-    let was_returning = directories.is_returning();
-    directories.undo()?;
-    output.remove(directories.config()).context("cannot remove Kafka's properties file")?;
-    Ok(console.line(if was_returning {
-        "This node's directories are Vltava's again. Undo the return on every node before you start them."
-    } else {
-        "This node's directories are Vltava's already."
-    })?)
+fn undo(arguments: &ReturnArguments, output: Output, console: &mut Console<'_>) -> anyhow::Result<()> {
+    logging::init(None)?;
+    let mut directories = arguments.lock()?;
+    if arguments.force {
+        returning::undo_alone(&mut directories, &output)?;
+        return Ok(console
+            .line("This node's directories are Vltava's. Undo the return on every node before you start them.")?);
+    }
+    block_on(returning::undo(directories, output))?;
+    Ok(console.line("Every node's directories are Vltava's.")?)
+}
+
+fn block_on<T>(exchange: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    let result = runtime.block_on(exchange);
+    runtime.shutdown_background();
+    result
 }
 
 /// Fails if there is a refusal.

@@ -52,7 +52,8 @@ impl QueueAppends {
 pub mod returning {
     pub use super::messages::return_step::Step;
     pub use super::messages::{
-        Append, Conversion, CoordinatorRecord, Describe, Description, Introduction, LogDescription, Outcome, ReturnStep,
+        Append, Check, Conversion, CoordinatorRecord, Describe, Description, Introduction, LogDescription, Outcome,
+        ReturnStep, Undo,
     };
 
     /// Whether a question or an answer can carry it.

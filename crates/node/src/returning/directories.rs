@@ -11,6 +11,7 @@ use vltava_storage::import::KafkaLock;
 use vltava_storage::returning::{KafkaFiles, ReturnStage, ReturningDirectory};
 use vltava_storage::{METADATA_TOPIC_DIRECTORY, MetaProperties, StoppedDirectory, StorageError, Survey};
 
+use super::Final;
 use crate::preflight;
 
 const SAME_SETTINGS: &str = "pass the same file and variables as to `vltava serve`";
@@ -104,7 +105,7 @@ impl Directories {
         self.all.iter().all(|directory| directory.stage() == Some(ReturnStage::Returned))
     }
 
-    /// No node has reported success then, so the changes can be undone without asking the others.
+    /// Kafka cannot start on this node then, so the changes can be undone without asking the others.
     #[must_use]
     pub fn is_interrupted(&self) -> bool {
         self.is_returning() && !self.is_returned()
@@ -131,21 +132,13 @@ impl Directories {
 
     /// Gives the directories back to Vltava.
     pub fn undo(&mut self) -> anyhow::Result<()> {
-        self.check_kafka_has_not_started()?;
+        ensure!(!self.has_kafka_started()?, Final(vec![self.config.node_id]));
         self.all.iter_mut().rev().try_for_each(ReturningDirectory::begin_undo)?;
         Ok(self.all.iter_mut().try_for_each(ReturningDirectory::undo)?)
     }
 
-    pub(super) fn check_kafka_has_not_started(&self) -> anyhow::Result<()> {
-        for directory in &self.all {
-            ensure!(
-                !directory.has_kafka_started()?,
-                "Kafka has started on {}, so the return is final; nothing was changed. To come back to Vltava, import \
-                 the cluster; see docs/start/import.md",
-                directory.path().display()
-            );
-        }
-        Ok(())
+    pub(super) fn has_kafka_started(&self) -> Result<bool, StorageError> {
+        self.all.iter().try_fold(false, |found, directory| Ok(found || directory.has_kafka_started()?))
     }
 }
 

@@ -11,7 +11,7 @@ use vltava_broker::security::Security;
 use vltava_host::fs;
 use vltava_host::log::info;
 use vltava_kraft::returning::queues::QueueRecords;
-use vltava_kraft::returning::{Append, Findings, Log, Node, Refusal, Release, metadata_end, settings};
+use vltava_kraft::returning::{Append, Findings, LOG_STARTS_FILE, Log, Node, Refusal, Release, metadata_end, settings};
 use vltava_metadata::controller::CONSUMER_OFFSETS_TOPIC;
 use vltava_peer::import::returning::{Conversion, Description, Outcome, Step, fits};
 use vltava_peer::import::{Answer, MAX_MESSAGE_BYTES, Question};
@@ -22,14 +22,14 @@ use vltava_storage::returning::{KafkaFiles, ReturningLog};
 use vltava_types::{BrokerId, DirectoryId, Offset, TopicPartition};
 
 use super::directories::identity;
-use super::{Directories, Output, introduction, wire};
+use super::{Directories, Goal, Output, introduction, wire};
 
 /// A description has no earlier leader epochs of a log.
 const MAX_EPOCHS: usize = 16;
 
 pub(super) struct Participant {
     metadata: Arc<SurvivingLog>,
-    release: Release,
+    goal: Goal,
     output: Output,
     security: Arc<Security>,
     state: Mutex<State>,
@@ -52,12 +52,12 @@ impl Participant {
     pub fn new(
         directories: Directories,
         metadata: Arc<SurvivingLog>,
-        release: Release,
+        goal: Goal,
         output: Output,
         security: Arc<Security>,
     ) -> Self {
         let state = State { directories, described: None, findings: Findings::default(), answers: BTreeMap::new() };
-        Self { metadata, release, output, security, state: Mutex::new(state), outcome: watch::Sender::default() }
+        Self { metadata, goal, output, security, state: Mutex::new(state), outcome: watch::Sender::default() }
     }
 
     pub async fn outcome(&self) -> Outcome {
@@ -86,34 +86,44 @@ impl Participant {
 
     fn take_step(&self, state: &mut State, question: &Question) -> anyhow::Result<Answer> {
         let mut answer = Answer::default();
-        match question.return_step.as_ref().and_then(|it| it.step.as_ref()) {
-            Some(Step::Describe(_)) => answer.description = Some(self.describe(state)?),
-            Some(Step::Conversion(conversion)) => match state.described.take() {
-                Some(logs) => self.convert(&mut state.directories, &logs, conversion)?,
+        // A node that was restarted with another goal still gets the voter's open question.
+        match (question.return_step.as_ref().and_then(|it| it.step.as_ref()), self.goal) {
+            (Some(Step::Check(_)), _) => answer.has_kafka_started = state.directories.has_kafka_started()?,
+            (Some(Step::Describe(describe)), Goal::Return(release)) => {
+                answer.description = Some(self.describe(state, release, &describe.restated)?);
+            }
+            (Some(Step::Conversion(conversion)), Goal::Return(release)) => match state.described.take() {
+                Some(logs) => self.convert(&mut state.directories, &logs, conversion, release)?,
                 None => answer.is_restarted = true,
             },
-            Some(Step::Outcome(outcome)) => {
+            (Some(Step::Undo(_)), Goal::Undo) => super::undo_alone(&mut state.directories, &self.output)?,
+            (Some(Step::Outcome(outcome)), goal) => {
                 let mut outcome = outcome.clone();
-                if outcome.refusals.is_empty() && !state.directories.is_returned() {
-                    outcome.failure.get_or_insert_with(|| "this node has undone its return".to_owned());
+                let (is_reached, failure) = match goal {
+                    Goal::Return(_) => (state.directories.is_returned(), "this node has undone its return"),
+                    Goal::Undo => (!state.directories.is_returning(), "the other nodes have not run --undo"),
+                };
+                if outcome.refusals.is_empty() && !is_reached {
+                    outcome.failure.get_or_insert_with(|| failure.to_owned());
                 }
                 self.outcome.send_replace(Some(outcome));
             }
-            None => bail!("this node is returning to Kafka"),
+            (_, Goal::Return(_)) => bail!("this node is returning to Kafka"),
+            (_, Goal::Undo) => bail!("this node is undoing a return to Kafka"),
         }
         Ok(answer)
     }
 
-    fn describe(&self, state: &mut State) -> anyhow::Result<Description> {
+    fn describe(&self, state: &mut State, release: Release, restated: &[i32]) -> anyhow::Result<Description> {
         state.directories.undo()?;
         state.findings = Findings::default();
         let (node, logs) =
-            describe(&state.directories, &self.metadata, self.release, &self.security, &mut state.findings)?;
+            describe(&state.directories, &self.metadata, release, &self.security, restated, &mut state.findings)?;
         state.described = Some(logs);
         if self.metadata.is_damaged {
             state.findings.refuse(Refusal::MetadataLog(state.directories.config().node_id));
         }
-        let description = wire::description(node, self.release, &state.findings);
+        let description = wire::description(node, release, &state.findings);
         ensure!(fits(&description), Refusal::TooLarge(MAX_MESSAGE_BYTES >> 20));
         Ok(description)
     }
@@ -123,6 +133,7 @@ impl Participant {
         directories: &mut Directories,
         logs: &OffsetsLogs,
         conversion: &Conversion,
+        release: Release,
     ) -> anyhow::Result<()> {
         info!("converting this node's directories");
         let appends = conversion.appends.iter().map(wire::read_append).collect::<anyhow::Result<Vec<_>>>()?;
@@ -133,6 +144,7 @@ impl Participant {
             if directory.path() == directories.config().metadata_log_dir {
                 let Conversion { snapshot, snapshot_epoch, snapshot_end_offset, .. } = conversion;
                 of_directory.add_snapshot(*snapshot_end_offset, *snapshot_epoch, snapshot.clone());
+                of_directory.set_file(LOG_STARTS_FILE, conversion.log_starts.clone());
             }
             let mut restated = vec![];
             for append in appends.iter().filter(|append| append.directory_id == identity.directory_id) {
@@ -142,18 +154,21 @@ impl Participant {
                 }
             }
             of_directory.skip_records(directory.path(), &restated)?;
+            for log in directory.examine()?.logs.iter().filter(|log| log.partition.topic != CONSUMER_OFFSETS_TOPIC) {
+                of_directory.keep_last_batches(log)?;
+            }
             files.push(of_directory);
         }
         let nodes = conversion.nodes.iter().map(wire::read_introduction).collect();
         let cluster = settings::Cluster {
             image: &self.metadata.image,
-            release: self.release,
+            release,
             voters: &conversion.voters.iter().copied().map(BrokerId).collect(),
             nodes: &nodes,
             secret: &conversion.secret,
         };
         let properties = introduction::properties(directories.config(), &cluster, &mut Findings::default())?;
-        self.output.write(directories.config(), self.release, &properties)?;
+        self.output.write(directories.config(), release, &properties)?;
         Ok(directories.convert(&files)?)
     }
 }
@@ -177,6 +192,7 @@ pub(super) fn describe(
     metadata: &SurvivingLog,
     release: Release,
     security: &Security,
+    restated: &[i32],
     findings: &mut Findings,
 ) -> anyhow::Result<(Node, OffsetsLogs)> {
     let config = directories.config();
@@ -198,7 +214,7 @@ pub(super) fn describe(
         }
         for log in contents.logs {
             let id = TopicPartition { topic_id: log.topic_id, partition: log.partition.partition };
-            let mut described = describe_log(&log, directory_id)?;
+            let mut described = describe_log(&log, directory_id, restated)?;
             // Kafka does not start with a partition in two directories.
             described.is_doubtful |= node.logs.contains_key(&id);
             node.logs.insert(id, described);
@@ -217,11 +233,17 @@ pub(super) fn describe(
     Ok((node, offsets_logs))
 }
 
-fn describe_log(log: &ReturningLog, directory_id: DirectoryId) -> anyhow::Result<Log> {
+fn describe_log(log: &ReturningLog, directory_id: DirectoryId, restated: &[i32]) -> anyhow::Result<Log> {
     let mut queue_records = QueueRecords::starting_at(log.start_offset);
-    for path in log.segments.iter().filter(|_| log.partition.topic == CONSUMER_OFFSETS_TOPIC) {
-        let segment = fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
-        queue_records.segment(&Bytes::from(segment));
+    if log.partition.topic == CONSUMER_OFFSETS_TOPIC {
+        for path in &log.segments {
+            let segment = fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+            queue_records.segment(&Bytes::from(segment));
+        }
+        // After a failed start, Kafka would also read the records before the log start offset.
+        if log.first_segment < log.start_offset || restated.contains(&log.partition.partition.value()) {
+            queue_records.restate();
+        }
     }
     let epochs = log.epochs.entries();
     Ok(Log {
