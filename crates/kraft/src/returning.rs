@@ -19,7 +19,7 @@ use std::fmt::Display;
 pub use checks::{check_cluster, check_logs, check_stop};
 pub use node::{Log, Node};
 pub(crate) use plan::batches;
-pub use plan::{Append, Plan, Stopped, metadata_end};
+pub use plan::{Append, LOG_STARTS_FILE, Plan, Stopped, metadata_end, restated_for_other_replicas};
 pub use refusal::Refusal;
 pub use release::{Release, UnknownRelease};
 pub use vltava_coordinator::records::LogRecord;

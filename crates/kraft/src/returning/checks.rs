@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
+use vltava_metadata::controller::CONSUMER_OFFSETS_TOPIC;
 use vltava_metadata::remote::RestoreState;
 use vltava_metadata::{ClusterImage, PartitionImage};
 use vltava_types::{BrokerId, TopicId, TopicPartition};
 
-use super::{Findings, Log, Node, Refusal, Release};
+use super::configs::connection_options;
+use super::{Findings, LOG_STARTS_FILE, Log, Node, Refusal, Release};
 use crate::conversion::SHARE_STATE_TOPIC;
 
 /// A finding names no more topics or partitions.
@@ -76,6 +78,19 @@ pub fn check_logs(image: &ClusterImage, node_id: BrokerId, node: &Node, findings
     if let Some(topics) = names(partial.map(|(id, ..)| topic_name(image, id.topic_id))) {
         findings.refuse(Refusal::Tiered(node_id, topics));
     }
+    if logs().any(|(id, _, log)| keeps_deleted_records(image, id, log)) {
+        findings.note(format_args!(
+            "if a start of Kafka fails, Kafka may serve records again that DeleteRecords has deleted. The return writes \
+             {LOG_STARTS_FILE} beside the metadata log. After a failed first start, start Kafka, and run \
+             `kafka-delete-records.sh {} --offset-json-file {LOG_STARTS_FILE}` once",
+            connection_options(image)
+        ));
+    }
+}
+
+/// Whether only Kafka's checkpoint hides some records. Such a log of `__consumer_offsets` is restated instead.
+pub(super) fn keeps_deleted_records(image: &ClusterImage, id: TopicPartition, log: &Log) -> bool {
+    log.first_segment < log.start_offset && topic_name(image, id.topic_id) != CONSUMER_OFFSETS_TOPIC
 }
 
 fn has_records_only_in_store(image: &ClusterImage, id: TopicPartition, log: &Log) -> bool {
@@ -88,7 +103,7 @@ pub(super) fn complete_replicas(partition: &PartitionImage) -> impl Iterator<Ite
     partition.isr.iter().chain(&partition.eligible_leader_replicas).copied()
 }
 
-fn topic_name(image: &ClusterImage, id: TopicId) -> &str {
+pub(super) fn topic_name(image: &ClusterImage, id: TopicId) -> &str {
     image.topic_name(id).unwrap_or_default()
 }
 

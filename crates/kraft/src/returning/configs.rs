@@ -99,12 +99,17 @@ pub(super) fn report_unclean_default(image: &ClusterImage, findings: &mut Findin
 }
 
 fn command_for_unclean(image: &ClusterImage, entity: &str) -> String {
+    format!("kafka-configs.sh {} --alter {entity} --add-config {UNCLEAN_ELECTION}=true", connection_options(image))
+}
+
+/// For Kafka's tools.
+pub(super) fn connection_options(image: &ClusterImage) -> String {
     let is_secured = |endpoint: &Endpoint| endpoint.security_protocol != "PLAINTEXT";
     let endpoints = image.brokers.values().flat_map(|broker| broker.listeners.values());
     let endpoint = endpoints.min_by_key(|endpoint| is_secured(endpoint));
     let server = endpoint.map_or_else(|| "HOST:PORT".to_owned(), |it| HostPort::join(&it.host, it.port));
     let login = if endpoint.is_some_and(is_secured) { " --command-config admin.properties" } else { "" };
-    format!("kafka-configs.sh --bootstrap-server {server}{login} --alter {entity} --add-config {UNCLEAN_ELECTION}=true")
+    format!("--bootstrap-server {server}{login}")
 }
 
 fn report_unclean_elections(image: &ClusterImage, findings: &mut Findings) {

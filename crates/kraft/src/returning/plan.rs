@@ -12,11 +12,16 @@ use vltava_types::{
     TimestampMs, TopicId, TopicPartition,
 };
 
-use super::checks::{check_cluster, check_logs, check_stop, complete_replicas, names, partition_name};
+use super::checks::{
+    check_cluster, check_logs, check_stop, complete_replicas, keeps_deleted_records, names, partition_name, topic_name,
+};
 use super::snapshot::{self, Partition, Snapshot};
 use super::{Findings, Log, Node, Refusal, Release, configs, queues, settings};
 use crate::LogEnd;
 use crate::conversion::SHARE_STATE_TOPIC;
+
+/// The file for [`Plan::log_starts`].
+pub const LOG_STARTS_FILE: &str = "log-start-offsets.json";
 
 /// Kafka's default.
 const SHARE_STATE_PARTITIONS: i32 = 50;
@@ -43,6 +48,8 @@ pub struct Plan {
     pub snapshot_end: LogEnd,
     pub snapshot: Bytes,
     pub appends: BTreeMap<BrokerId, Vec<Append>>,
+    /// JSON with which `kafka-delete-records.sh` restores the log start offsets that Kafka can forget.
+    pub log_starts: Option<String>,
 }
 
 /// Batches for the end of a leader's log. The log of `__share_group_state` is new.
@@ -63,6 +70,16 @@ pub struct Append {
 #[must_use]
 pub fn metadata_end(image: &ClusterImage) -> LogEnd {
     LogEnd { epoch: i32::try_from(image.term).unwrap_or(i32::MAX), offset: image.offset.0 + 1 }
+}
+
+/// The partitions of `__consumer_offsets` that Kafka can load from only some replicas. Any replica may lead later, so the
+/// nodes must describe them again, as logs that need a restatement.
+#[must_use]
+pub fn restated_for_other_replicas(nodes: &BTreeMap<BrokerId, Node>, release: Release) -> BTreeSet<PartitionIndex> {
+    let logs = || nodes.values().flat_map(|node| &node.logs);
+    let is_refused = |log: &Log| queues::needs_restatement(&log.queue_records, release);
+    let refused = BTreeSet::from_iter(logs().filter(|(_, log)| is_refused(log)).map(|(id, _)| id));
+    logs().filter(|(id, log)| refused.contains(id) && !is_refused(log)).map(|(id, _)| id.partition).collect()
 }
 
 impl Stopped<'_> {
@@ -93,7 +110,23 @@ impl Stopped<'_> {
         let has_queues = !appends.is_empty();
         let snapshot = Snapshot { image: &image, partitions: &partitions, configs: &configs, release, has_queues };
         let snapshot = snapshot::encode(&snapshot, snapshot_end, self.now);
-        findings.refusals.is_empty().then_some(Plan { snapshot_end, snapshot, appends })
+        let log_starts = self.log_starts(&partitions);
+        findings.refusals.is_empty().then_some(Plan { snapshot_end, snapshot, appends, log_starts })
+    }
+
+    /// The offsets are the leaders', because those of a diverged replica may belong to other records.
+    fn log_starts(&self, partitions: &BTreeMap<TopicPartition, Partition>) -> Option<String> {
+        let mut entries = vec![];
+        for (&id, partition) in partitions {
+            let mut logs = partition.replicas.iter().filter_map(|broker| self.log(*broker, id));
+            if logs.any(|log| keeps_deleted_records(self.image, id, log)) {
+                let offset = self.log(partition.leader, id).expect("a leader has a log").first_offset().value();
+                // No character of a topic's name needs an escape.
+                let (topic, index) = (topic_name(self.image, id.topic_id), id.partition);
+                entries.push(format!(r#"{{"topic":"{topic}","partition":{index},"offset":{offset}}}"#));
+            }
+        }
+        (!entries.is_empty()).then(|| format!("{{\"version\":1,\"partitions\":[\n{}\n]}}\n", entries.join(",\n")))
     }
 
     fn elect_leaders(&self, findings: &mut Findings) -> Option<BTreeMap<TopicPartition, Partition>> {

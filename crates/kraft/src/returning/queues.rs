@@ -21,8 +21,9 @@ use super::{Findings, Release};
 use crate::internal_logs::{DERIVED_TYPES, kind_of, owner_of};
 use crate::share_records::{ACKNOWLEDGED, ARCHIVING, AVAILABLE, PartitionList, State, StateBatch, StateKey};
 use loader::GroupType;
+pub(super) use reading::needs_restatement;
+use reading::type_of;
 pub use reading::{Pending, QueueRecords};
-use reading::{needs_restatement, type_of};
 
 /// Kafka stores a state as one record of at most 1 MB, with 20 bytes for each batch. This leaves it room to grow.
 const MAX_STATE_BATCHES: usize = 25_000;
@@ -125,7 +126,10 @@ fn read_groups(records: &[LogRecord], findings: &mut Findings) -> Groups {
 
 fn report_losses(groups: &Groups, release: Release, findings: &mut Findings) {
     if release == Release::V4_1 && !groups.is_empty() {
-        findings.note("queues are a preview in Kafka 4.1, which cannot renew locks and reports no lag");
+        findings.note(
+            "queues are a preview in Kafka 4.1, which cannot renew locks, reports no lag, and rejects the member ids of \
+             many librdkafka consumers",
+        );
     }
     for (group_id, partitions) in groups {
         let snapshots = || partitions.values().flatten();

@@ -82,6 +82,7 @@ pub(super) fn conversion(stopped: &Stopped<'_>, plan: &Plan, node_id: BrokerId) 
         voters: stopped.voters.iter().map(|id| id.value()).collect(),
         nodes: stopped.nodes.iter().map(introduction).collect(),
         secret: stopped.secret.to_owned(),
+        log_starts: plan.log_starts.clone(),
     }
 }
 

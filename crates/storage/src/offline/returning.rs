@@ -6,6 +6,7 @@
 
 mod contents;
 mod files;
+mod producers;
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -84,7 +85,7 @@ impl ReturningDirectory {
         assert_eq!(self.stage, None, "an earlier return was undone");
         let mut originals = self.own_entries()?;
         let written = files.roots();
-        for path in &written {
+        for path in written.iter().chain(&files.hidden) {
             if exists(&self.path.join(path))? {
                 originals.insert(path.clone());
             }

@@ -40,6 +40,11 @@ impl QueueRecords {
         Self { start_offset, ..Self::default() }
     }
 
+    /// Treats the log as one that Kafka cannot load.
+    pub const fn restate(&mut self) {
+        self.loader.fails_up_to = Some(Release::V4_4);
+    }
+
     /// Takes the next segment, or the next batches.
     pub fn segment(&mut self, segment: &Bytes) {
         for (header, offset, record) in records_of(segment, self.start_offset) {
@@ -120,7 +125,7 @@ impl QueueRecords {
 }
 
 /// Whether the release cannot load the log's history. `records` are those of [`QueueRecords::finish`].
-pub(super) fn needs_restatement(records: &[LogRecord], release: Release) -> bool {
+pub(in crate::returning) fn needs_restatement(records: &[LogRecord], release: Release) -> bool {
     let obstacle = records.first().filter(|record| kind_of(record) == OBSTACLE);
     obstacle.and_then(|record| record.value.as_ref()?.first()).is_some_and(|newest| release as u8 <= *newest)
 }

@@ -10,12 +10,14 @@ use vltava_replication::EpochCache;
 use vltava_types::{LeaderEpoch, Offset, TopicId};
 
 use crate::error::AtPath;
-use crate::file::names::{LOG_SUFFIX, OFFSET_INDEX_SUFFIX, TIME_INDEX_SUFFIX};
-use crate::log_dir::{HIGH_WATERMARK_CHECKPOINT, LOG_START_CHECKPOINT};
+use crate::file::names::{LOG_SUFFIX, OFFSET_INDEX_SUFFIX, SNAPSHOT_SUFFIX, TIME_INDEX_SUFFIX, name_of};
+use crate::log_dir::HIGH_WATERMARK_CHECKPOINT;
+use crate::segment::transaction_index::TRANSACTION_INDEX_SUFFIX;
 use crate::state::{epoch_checkpoint, partition_metadata};
 use crate::{METADATA_TOPIC_DIRECTORY, MetaProperties, OffsetCheckpoint, PartitionName, StorageError};
 
 use super::ReturningLog;
+use super::producers::earlier_snapshot;
 
 /// Those of one directory.
 #[derive(Debug)]
@@ -23,6 +25,8 @@ pub struct KafkaFiles {
     /// By relative path.
     contents: BTreeMap<String, Bytes>,
     new_directories: BTreeSet<String>,
+    /// The relative paths of files that Kafka must not find. They need not exist.
+    pub(super) hidden: BTreeSet<String>,
 }
 
 impl KafkaFiles {
@@ -30,7 +34,16 @@ impl KafkaFiles {
     pub fn new(identity: &MetaProperties) -> Self {
         // Kafka's own file begins with a comment, by which `Survey` recognizes it.
         let text = format!("#\n{}", identity.print());
-        Self { contents: [(MetaProperties::FILE_NAME.to_owned(), text.into())].into(), new_directories: [].into() }
+        let contents = [(MetaProperties::FILE_NAME.to_owned(), text.into())].into();
+        Self { contents, new_directories: [].into(), hidden: [].into() }
+    }
+
+    /// A file for the operator. `None` only moves that of an earlier return away.
+    pub fn set_file(&mut self, name: &str, text: Option<String>) {
+        match text {
+            Some(text) => _ = self.contents.insert(name.to_owned(), text.into()),
+            None => _ = self.hidden.insert(name.to_owned()),
+        }
     }
 
     /// A metadata log that has only this snapshot.
@@ -52,21 +65,39 @@ impl KafkaFiles {
         self.add_segment(&log.partition, log.epochs.clone(), epoch, log.end_offset, batches);
     }
 
-    /// Makes these logs of the directory start with their appended batches. The batches count as committed, because
-    /// Kafka's coordinator fails reads at a high watermark before the first one.
+    /// Makes these logs of the directory start with their appended batches. Their old segments move away, because a
+    /// failed start of Kafka can empty the checkpoint of log start offsets. Their producer snapshots stay: without any,
+    /// Kafka would not look for open transactions.
+    ///
+    /// The batches count as committed, because Kafka's coordinator fails reads at a high watermark before the first one.
     pub fn skip_records(&mut self, directory: &Path, logs: &[(&ReturningLog, &Bytes)]) -> Result<(), StorageError> {
         if logs.is_empty() {
             return Ok(());
         }
-        let (mut starts, mut ends) = (vec![], vec![]);
+        let mut ends = vec![];
         for (log, batches) in logs {
-            let last = batch::batches(batches).map_while(Result::ok).last();
-            starts.push((log.partition.clone(), log.end_offset));
-            ends.push((log.partition.clone(), last.map_or(log.end_offset, |last| last.header.next_offset())));
+            for segment in &log.segments {
+                for suffix in [LOG_SUFFIX, OFFSET_INDEX_SUFFIX, TIME_INDEX_SUFFIX, TRANSACTION_INDEX_SUFFIX] {
+                    self.hidden.insert(format!("{}/{}", log.partition, name_of(&segment.with_extension(suffix))));
+                }
+            }
+            let last = batch::batches(batches).map_while(Result::ok).last().expect("an append has a batch").header;
+            // An import would take an earlier epoch for the sign of a lost segment.
+            self.add_epochs(&log.partition, EpochCache::default(), last.partition_leader_epoch, log.end_offset);
+            ends.push((log.partition.clone(), last.next_offset()));
         }
-        for (name, offsets) in [(LOG_START_CHECKPOINT, starts), (HIGH_WATERMARK_CHECKPOINT, ends)] {
-            let text = OffsetCheckpoint::open(directory.join(name))?.print_with(offsets);
-            self.contents.insert(name.to_owned(), text.into());
+        let text = OffsetCheckpoint::open(directory.join(HIGH_WATERMARK_CHECKPOINT))?.print_with(ends);
+        self.contents.insert(HIGH_WATERMARK_CHECKPOINT.to_owned(), text.into());
+        Ok(())
+    }
+
+    /// Lets Kafka recognize the retries of the log's last batches. The log must get no new segment.
+    pub fn keep_last_batches(&mut self, log: &ReturningLog) -> Result<(), StorageError> {
+        let Some(snapshot) = earlier_snapshot(log)? else { return Ok(()) };
+        self.hidden.extend(snapshot.later.iter().map(|path| format!("{}/{}", log.partition, name_of(path))));
+        if let Some(contents) = snapshot.contents {
+            let path = format!("{}/{:020}.{SNAPSHOT_SUFFIX}", log.partition, snapshot.offset.value());
+            self.contents.insert(path, contents.into());
         }
         Ok(())
     }
@@ -74,19 +105,23 @@ impl KafkaFiles {
     fn add_segment(
         &mut self,
         partition: &PartitionName,
-        mut epochs: EpochCache,
+        epochs: EpochCache,
         epoch: LeaderEpoch,
         base_offset: Offset,
         batches: Bytes,
     ) {
-        epochs.assign(epoch, base_offset);
-        let checkpoint = format!("{partition}/{}", epoch_checkpoint::FILE_NAME);
-        self.contents.insert(checkpoint, epoch_checkpoint::print(epochs.entries()).into());
+        self.add_epochs(partition, epochs, epoch, base_offset);
         // An index may have any number of entries.
         let files = [(LOG_SUFFIX, batches), (OFFSET_INDEX_SUFFIX, Bytes::new()), (TIME_INDEX_SUFFIX, Bytes::new())];
         for (suffix, contents) in files {
             self.contents.insert(format!("{partition}/{:020}.{suffix}", base_offset.value()), contents);
         }
+    }
+
+    fn add_epochs(&mut self, partition: &PartitionName, mut epochs: EpochCache, last: LeaderEpoch, start: Offset) {
+        epochs.assign(last, start);
+        let checkpoint = format!("{partition}/{}", epoch_checkpoint::FILE_NAME);
+        self.contents.insert(checkpoint, epoch_checkpoint::print(epochs.entries()).into());
     }
 
     /// The new directories, and the files outside them.

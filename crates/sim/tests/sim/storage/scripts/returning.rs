@@ -83,6 +83,7 @@ fn convert() -> Result<(), StorageError> {
     let mut files = KafkaFiles::new(&identity());
     files.add_snapshot(9, 2, Bytes::from_static(b"snapshot"));
     files.append(&log, LeaderEpoch(1), batch(log.end_offset.value()));
+    files.skip_records(directory.path(), &[(&log, &batch(log.end_offset.value()))])?;
     let new = PartitionName::new("__share_group_state", PartitionIndex(4));
     files.add_log(&new, TopicId::from_random([3; 16]), LeaderEpoch(1), batch(0));
     directory.convert(&files)?;
