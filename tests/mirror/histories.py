@@ -316,7 +316,7 @@ class RunningClients:
 
     PARTITIONS = 3
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Cluster, has_share_member: bool = True) -> None:
         create_topic(cluster, LIVE, self.PARTITIONS)
         config = {"Name": "share.auto.offset.reset", "Value": "earliest"}
         resource = {"ResourceType": GROUP, "ResourceName": f"{LIVE}-share", "Configs": [config]}
@@ -333,7 +333,9 @@ class RunningClients:
                           for name, settings in protocols.items()]
         self.shared: set[tuple[int | None, int | None]] = set()
         self.worker = threading.Thread(target=self.work, args=[{"bootstrap.servers": bootstrap, **quiet}], daemon=True)
-        self.worker.start()
+        self.has_share_member = has_share_member
+        if has_share_member:
+            self.worker.start()
 
     def work(self, settings: dict[str, Any]) -> None:
         with closing(ShareConsumer(settings | {"group.id": f"{LIVE}-share"})) as worker:
@@ -351,7 +353,8 @@ class RunningClients:
     def wait_for_groups(self) -> None:
         known = self.producer.known_offsets()
         wait_for("the consumers", lambda: all(known <= set(it.seen) for it in self.consumers), TIMEOUT, 0.2)
-        wait_for("the share consumer", lambda: known <= self.shared, TIMEOUT, 0.2)
+        if self.has_share_member:
+            wait_for("the share consumer", lambda: known <= self.shared, TIMEOUT, 0.2)
 
     def check(self, cluster: Cluster) -> None:
         """No acknowledged record is lost, doubled or changed, and no member has lost its partitions."""

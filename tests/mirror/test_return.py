@@ -9,6 +9,7 @@ import pytest
 from audit import Client, assert_carried_over, read_state
 from histories import SETTINGS, History, RunningClients, prepare
 from mirroring import TIMEOUT, run
+from resources import Producer, Topic
 from sources import jars
 
 from harness.commands import run_vltava
@@ -17,7 +18,7 @@ from harness.object_store import FileStore
 from harness.processes import replicated_on, wait_for
 from harness.startup import refusal
 from harness.takeover import directories, import_kafka, successor
-from harness.topics import consume, produce
+from harness.topics import consume, create_topic, produce
 from harness.way_back import convert, return_to_kafka, returned
 
 
@@ -83,7 +84,8 @@ def test_a_round_trip_loses_only_what_the_dry_run_lists(new_cluster, adopt, tmp_
         stop(cluster)
         return state
 
-    with closing(RunningClients(vltava)) as clients:
+    # Kafka 4.1 parses a share member's id as URL-safe Base64, and librdkafka's often has a "+".
+    with closing(RunningClients(vltava, has_share_member=not release.startswith("4.1"))) as clients:
         for _ in range(trips):
             before = go_on_and_stop(vltava)
             kafka, notes = leave(vltava, release)
@@ -138,6 +140,45 @@ def test_kafka_waits_for_the_longest_replica(new_cluster, adopt, release, unclea
     script = f'kafka-configs.sh() {{ {tool} "$@"; }}; {command.replace("HOST:PORT", longest.address)}'
     subprocess.run(["bash", "-ec", script], check=True)
     wait_for("the restored config", lambda: read_setting(kafka, setting) == "true")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("release", ["4.1.0", "4.4"])
+def test_kafka_recognizes_each_batch_that_a_producer_may_retry(new_cluster, adopt, release):
+    """Topic `short` has only those batches. In `long`, they follow a marker, and are amid two open transactions."""
+    vltava = new_cluster(1, offsets_topic_num_partitions="1", transaction_state_log_num_partitions="1").start()
+    client = Client(vltava)
+    short, long = Topic(client, "short"), Topic(client, "long")
+    for topic in short, long:
+        create_topic(vltava, topic.name)
+    client.require("FindCoordinator", 1, Key="any", KeyType=1)
+    before, amid = Producer(client, "before", long).initialized(), Producer(client, "amid", long).initialized()
+    amid.written().ended(False)
+    wait_for("the marker", lambda: long.offset(-1) == 3)
+    before.written()
+    retrying = [Producer(client, None, topic).initialized() for topic in (short, long)]
+    for _ in range(5):
+        for producer in [*retrying, before, amid]:
+            producer.written()
+    ends = [short.offset(-1), long.offset(-1)]
+    vltava.stop()
+
+    kafka = adopt(leave(vltava, release)[0]).start()
+    short.pair = long.pair = Client(kafka)
+    for producer in [*retrying, before, amid]:
+        producer.pair = long.pair
+        producer.sequence -= 10
+        for _ in range(5):
+            producer.written()
+    assert [short.offset(-1), long.offset(-1)] == ends
+    (topic,) = long.pair.require("DescribeProducers", Topics=long.entry(PartitionIndexes=[0]))["Topics"]
+    first_offsets = {it["ProducerId"]: it["CurrentTxnStartOffset"] for it in topic["Partitions"][0]["ActiveProducers"]}
+    assert first_offsets == {before.id: 3, retrying[1].id: -1, amid.id: 9}
+    before.ended(False)
+    amid.ended(True)
+    wait_for("the markers", lambda: long.offset(-1) == ends[1] + 2)
+    committed = [offset for offset in range(5, ends[1]) if (offset - 5) % 6 not in (2, 3)]
+    wait_for("the records", lambda: [it.offset() for it in consume(kafka, "long")] == committed)
 
 
 def read_setting(cluster, name):
