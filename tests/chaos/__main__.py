@@ -29,7 +29,9 @@ from .events import Ack, Commit, DeadLetter, Delivery, Failure, Fault, History, 
 from .faults import FAULTS, World, rotation
 from .network import Network, NotPossible
 
-BROKERS = 3
+#: The rack of each broker.
+RACKS = ["a", "b", "c"]
+BROKERS = len(RACKS)
 PARTITIONS = 6
 DISK_MIB = 256
 MIB = 1 << 20
@@ -130,7 +132,7 @@ class Run:
         with Network(BROKERS) as network:
             homes = [network.home(node) for node in network.nodes]
             cluster = Cluster(
-                self.output / "cluster", BROKERS, homes=homes,
+                self.output / "cluster", BROKERS, racks=RACKS, homes=homes,
                 log_segment_bytes=str(4 * MIB), replica_lag_time_max_ms="3000", offsets_topic_num_partitions="3",
                 vltava_disk_reserve_bytes=str(8 * MIB), vltava_metadata_reserve_bytes=str(4 * MIB),
                 log_segment_delete_delay_ms="1000", transaction_state_log_num_partitions="3",
@@ -201,8 +203,10 @@ class Run:
         begin, held = FAULTS[kind]
         time.sleep(CALM)
         begun, monotonic = time.time(), time.monotonic()
-        what, undo, finding = begin(world)
+        what, undo, finding, allows_writes = begin(world)
         ends = time.monotonic() + self.draw.uniform(*held)
+        if allows_writes:
+            self.wait_for_writes(f"while {what}", world, clients, pulse)
         # Only the first fault of a kind waits for the doctor, so that the others can be brief.
         if finding is not None and kind not in self.named:
             doctor.wait_named(world.cluster, finding)
@@ -213,11 +217,7 @@ class Run:
         world.cluster.wait_in_sync(world.topic, pulse.topic, "__consumer_offsets", "__transaction_state",
                                    clients.transactional.topic, f"dlq.{world.topic}", timeout=HEALING_TIMEOUT)
         healed = time.time()
-        wait_for(f"records to get through after {what}",
-                 lambda: clients.acknowledged_since(healed, world.partitions), 120)
-        wait_for(f"the pulse to get through after {what}",
-                 lambda: pulse.acknowledged_at[-1] > monotonic + healed - begun, 60)
-        wait_for(f"a transaction to commit after {what}", lambda: clients.transactional.committed_since(healed), 120)
+        self.wait_for_writes(f"after {what}", world, clients, pulse)
         wait_for(f"the queue to deliver after {what}",
                  lambda: clients.queue.confirmed_since(healed, world.partitions), 120)
         # No fault breaks a guarantee, not even one wiped directory, so none may leave an alarm or work for an operator.
@@ -229,6 +229,13 @@ class Run:
         last = self.measured[-1]
         self.say(f"{what}: left so {last.held:.1f} s, in sync after {last.healing:.1f} s, writes paused "
                  f"{last.cluster_pause:.2f} s, for clients {last.client_pause:.2f} s")
+
+    def wait_for_writes(self, when: str, world: World, clients: Clients, pulse: Pulse) -> None:
+        """Until every producer has had a new write acknowledged on each of its partitions."""
+        now, monotonic = time.time(), time.monotonic()
+        wait_for(f"records to get through {when}", lambda: clients.acknowledged_since(now, world.partitions), 120)
+        wait_for(f"the pulse to get through {when}", lambda: pulse.acknowledged_at[-1] > monotonic, 60)
+        wait_for(f"a transaction to commit {when}", lambda: clients.transactional.committed_since(now), 120)
 
     def measure(self, kind, what, begun, over, healed, monotonic, history, clients, pulse) -> report.Measured:
         times = sorted(ack.at for ack in history.of[Ack] if ack.at > begun - CALM)

@@ -9,7 +9,7 @@ import signal
 import time
 from typing import Callable, NamedTuple
 
-from harness.processes import Broker, Cluster
+from harness.processes import Broker, Cluster, kill_together
 from harness.small_disk import SmallDisk
 
 from .network import Network
@@ -32,6 +32,8 @@ class Begun(NamedTuple):
     undo: Callable[[], None]
     #: What the doctor must find. None if the fault is already over, or may affect no replica.
     finding: str | None = None
+    #: Whether every client must write to every partition before the fault is undone.
+    allows_writes: bool = False
 
 
 NO_QUORUM = "the metadata quorum is lost|has no contact with a majority|critical connection"
@@ -204,6 +206,24 @@ def flaky_link(world: World) -> Begun:
     return Begun(f"the link {one.node_id}-{other.node_id} comes and goes", world.network.heal)
 
 
+def lose_rack(world: World) -> Begun:
+    """A rack loses its network or its power. Either way, no peer or client sees a connection close."""
+    rack = world.draw.choice((leader, controller))(world).settings["broker.rack"]
+    lost = [broker for broker in world.cluster.brokers if broker.settings["broker.rack"] == rack]
+    killed = lost if world.draw.random() < 0.5 else []
+    for broker in lost:
+        world.network.isolate(broker.node_id)
+    kill_together(killed)
+
+    def undo() -> None:
+        world.network.heal()
+        for broker in killed:
+            broker.start()
+
+    return Begun(f"rack {rack} ({names(lost)}) loses its {'power' if killed else 'network'}", undo, absent(lost[0]),
+                 allows_writes=True)
+
+
 def full_disk(world: World) -> Begun:
     victim = leader(world)
     disk = world.disks[victim.node_id]
@@ -299,6 +319,7 @@ FAULTS: dict[str, tuple[Callable[[World], Begun], tuple[float, float]]] = {
     "cut all links": (cut_everything, (1.0, 6.0)),
     "flaky link": (flaky_link, (0.0, 1.0)),
     "terminate all": (terminate_all, (0.2, 3.0)),
+    "lose rack": (lose_rack, (2.0, 9.0)),
     "full disk": (full_disk, (2.0, 6.0)),
     "full disks": (full_disks, (2.0, 5.0)),
     "restart storm": (restart_storm, (0.0, 0.5)),
