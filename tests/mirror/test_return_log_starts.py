@@ -60,6 +60,9 @@ def test_a_failed_first_start_of_kafka_loses_no_group_and_the_note_restores_log_
     originals, history = checksums(vltava), segments(node)
     convert(vltava)
     assert not any(it.exists() for it in history)
+    # As a Kafka that fails before the return is final.
+    for checkpoint in node.data.glob("*-checkpoint"):
+        checkpoint.write_text("0\n0\n")
     return_to_kafka(node, "--undo")
     assert checksums(vltava) == originals
 

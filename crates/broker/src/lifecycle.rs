@@ -141,15 +141,15 @@ impl Lifecycle {
     /// Lets the followers catch up, and requests a controlled shutdown. Waits, up to the configured timeout, until the
     /// controller has moved leadership away and approved it. Returns whether the shutdown was approved.
     pub async fn shut_down(&self) -> bool {
-        if !self.settings.controlled_shutdown {
-            return false;
-        }
         let mut state = self.state.clone();
         if *state.borrow() == BrokerState::Starting {
             // The controller may be accepting a registration. The clean-shutdown marker then needs its epoch.
             self.wants_shutdown.send_replace(true);
             let registered = state.wait_for(|state| *state != BrokerState::Starting);
             drop(timeout_at(Instant::now() + LAST_REGISTRATION_WAIT, registered).await);
+            return false;
+        }
+        if !self.settings.controlled_shutdown {
             return false;
         }
         let (began, timeout) = (Instant::now(), self.settings.controlled_shutdown_timeout);

@@ -141,6 +141,7 @@ impl Participant {
         for directory in directories.all() {
             let identity = identity(directory)?;
             let mut of_directory = KafkaFiles::new(&identity);
+            of_directory.copy_checkpoints(directory.path())?;
             if directory.path() == directories.config().metadata_log_dir {
                 let Conversion { snapshot, snapshot_epoch, snapshot_end_offset, .. } = conversion;
                 of_directory.add_snapshot(*snapshot_end_offset, *snapshot_epoch, snapshot.clone());

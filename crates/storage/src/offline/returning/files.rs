@@ -11,13 +11,13 @@ use vltava_types::{LeaderEpoch, Offset, TopicId};
 
 use crate::error::AtPath;
 use crate::file::names::{LOG_SUFFIX, OFFSET_INDEX_SUFFIX, SNAPSHOT_SUFFIX, TIME_INDEX_SUFFIX, name_of};
-use crate::log_dir::HIGH_WATERMARK_CHECKPOINT;
+use crate::log_dir::{CLEANER_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LOG_START_CHECKPOINT, RECOVERY_POINT_CHECKPOINT};
 use crate::segment::transaction_index::TRANSACTION_INDEX_SUFFIX;
 use crate::state::{epoch_checkpoint, partition_metadata};
 use crate::{METADATA_TOPIC_DIRECTORY, MetaProperties, OffsetCheckpoint, PartitionName, StorageError};
 
-use super::ReturningLog;
 use super::producers::earlier_snapshot;
+use super::{ReturningLog, exists};
 
 /// Those of one directory.
 #[derive(Debug)]
@@ -36,6 +36,17 @@ impl KafkaFiles {
         let text = format!("#\n{}", identity.print());
         let contents = [(MetaProperties::FILE_NAME.to_owned(), text.into())].into();
         Self { contents, new_directories: [].into(), hidden: [].into() }
+    }
+
+    /// Gives Kafka copies of the directory's checkpoints. A failed start empties them, and an undo needs the originals.
+    pub fn copy_checkpoints(&mut self, directory: &Path) -> Result<(), StorageError> {
+        for name in [LOG_START_CHECKPOINT, RECOVERY_POINT_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, CLEANER_CHECKPOINT] {
+            let path = directory.join(name);
+            if exists(&path)? {
+                self.contents.insert(name.to_owned(), fs::read(&path).at(&path)?.into());
+            }
+        }
+        Ok(())
     }
 
     /// A file for the operator. `None` only moves that of an earlier return away.
