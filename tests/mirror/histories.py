@@ -323,7 +323,8 @@ class RunningClients:
         Client(cluster).require("IncrementalAlterConfigs", Resources=[resource])
         bootstrap = cluster.bootstrap
         quiet: dict[str, Any] = {"log_level": 0, "reconnect.backoff.max.ms": 500}
-        patient: dict[str, Any] = {"delivery.timeout.ms": 1_800_000}
+        # On Kafka, a batch ahead of a retry makes librdkafka raise its epoch and write batches twice (ADR 12).
+        patient: dict[str, Any] = {"delivery.timeout.ms": 1_800_000, "max.in.flight": 1}
         self.producer = history.RunningProducer(bootstrap, LIVE, per_second=50, **quiet, **patient).start()
         protocols: dict[str, dict[str, Any]] = {
             "classic": {"session.timeout.ms": 1_800_000, "max.poll.interval.ms": 1_800_000},
