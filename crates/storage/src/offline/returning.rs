@@ -19,7 +19,7 @@ use crate::error::AtPath;
 use crate::file::names::{LOG_SUFFIX, name_of};
 use crate::log::check_is_free;
 use crate::log_dir::Entry;
-use crate::{METADATA_TOPIC_DIRECTORY, StorageError};
+use crate::{METADATA_TOPIC_DIRECTORY, PartitionName, StorageError};
 
 pub use crate::file::return_stage::ReturnStage;
 pub use contents::{Contents, ReturnError, ReturningLog};
@@ -125,6 +125,8 @@ impl ReturningDirectory {
             let originals = if exists(&kept)? { list(&kept)? } else { vec![] };
             let place = |path: &Path| self.path.join(name_of(path).replace(SEPARATOR, "/"));
             move_all(originals.iter().map(|path| (path.clone(), place(path))))?;
+            // An interrupted undo may have moved files into any log without syncing its directory.
+            sync_with_logs(&self.path)?;
             remove(&ReturnStage::Moving.path(&self.path))?;
             fs::sync_dir(&self.path).at(&self.path)?;
             self.stage = None;
@@ -184,6 +186,13 @@ fn exists(path: &Path) -> Result<bool, StorageError> {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
         found => found.map(|_| true).at(path),
     }
+}
+
+fn sync_with_logs(directory: &Path) -> Result<(), StorageError> {
+    let mut paths = list(directory)?;
+    paths.retain(|path| name_of(path).parse::<PartitionName>().is_ok());
+    paths.push(directory.to_owned());
+    fs::sync_concurrently(paths.iter(), |path| fs::sync_dir(path).at(path), || {})
 }
 
 fn sync_parents(paths: &[PathBuf]) -> Result<(), StorageError> {
