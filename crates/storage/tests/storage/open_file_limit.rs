@@ -126,13 +126,17 @@ fn running_out_of_descriptors_leaves_no_operation_half_done() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     // Imitate a broker with many logs: these use up the allowance of held files, so the log under test holds none.
     let enough = allow(Some(20));
-    let mut busy = [0, 1, 2, 3].map(|index| create(&directory.path().join(format!("busy-{index}")), config()));
+    let create_busy = |index| create(&directory.path().join(format!("busy-{index}")), config());
+    let mut busy = vec![create_busy(0)];
     allow(enough);
+    busy.extend((1..10).map(create_busy));
     busy.iter_mut().for_each(|log| append(log, 1, 0));
     let path = directory.path().join("orders-0");
     let mut log = create(&path, config());
     let checkpoint = OffsetCheckpoint::open(directory.path().join("checkpoint")).expect("a missing file is empty");
     let name = PartitionName::new("orders", PartitionIndex(0));
+    #[cfg(target_os = "linux")]
+    assert_eq!(vltava_testing::open_files(&path).len(), 0, "held files would use up the descriptors for good");
 
     allow_more(15);
     let is_over = AtomicBool::new(false);
@@ -155,6 +159,8 @@ fn running_out_of_descriptors_leaves_no_operation_half_done() {
                 }
             }
         }
+        // Producer snapshots stay open until they are flushed.
+        while log.flush().is_err_and(|error| error.is_full()) {}
         // A truncation cannot be rolled back once it removes records.
         while log.segments().len() > 15 && failure.is_none() {
             match log.truncate_to(log.log_end_offset().plus(-1)) {
