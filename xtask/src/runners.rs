@@ -14,11 +14,12 @@ const AVAILABILITY_SEEDS_OF_EACH_CHANGE: u64 = 8;
 const STORAGE_SEEDS_OF_EACH_CHANGE: &str = "0..200";
 
 /// The simulator's tests of its own checks. They repeat a scenario with each rule disabled, so they form a long suite.
-const MUTATION_TESTS: [&str; 4] = [
+const MUTATION_TESTS: [&str; 5] = [
     "disabling_any_rule_is_detected",
     "disabling_any_sync_is_detected",
     "availability_runs_detect_disabled_rules",
     "a_handover_without_its_wait_is_detected",
+    "a_cluster_that_cannot_lose_a_rack_is_detected",
 ];
 
 /// Selects the Rust tests that need root, which a plain `cargo test` ignores.

@@ -38,6 +38,9 @@ pub struct LongRuns {
     /// Inject one fault for each seed, and require availability while it lasts.
     #[arg(long, conflicts_with = "quorum_changes")]
     availability: bool,
+    /// Lose each of three racks in turn, and require availability throughout.
+    #[arg(long, conflicts_with_all = ["quorum_changes", "availability", "mutations"])]
+    racks: bool,
     /// Disable this rule. Runs are then expected to fail.
     #[arg(long, conflicts_with = "mutations")]
     without: Option<String>,
@@ -58,6 +61,11 @@ impl LongRuns {
         Self { first: Some(first), seeds: Some(seeds), availability: true, ..Self::default() }
     }
 
+    /// Runs that lose racks, starting at seed `first`.
+    pub fn racks(first: u64, seeds: u64) -> Self {
+        Self { first: Some(first), seeds: Some(seeds), racks: true, ..Self::default() }
+    }
+
     pub const fn are_asked_for(&self) -> bool {
         self.seeds.is_some() || self.seed.is_some() || self.mutations
     }
@@ -74,6 +82,7 @@ impl LongRuns {
         command.args(self.without.as_ref().map(|rule| format!("--without={rule}")));
         command.args(self.trace.then_some("--trace")).args(self.mutations.then_some("--mutations"));
         command.args(self.availability.then_some("--availability"));
+        command.args(self.racks.then_some("--racks"));
         run(command.args(self.quorum_changes.then_some("--quorum-changes")))
     }
 }

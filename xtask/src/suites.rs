@@ -123,7 +123,8 @@ const SUITES: &[Suite] = &[
     whole(Long, "long-sim-mutations", "The simulator detects each disabled rule and sync", runners::long_sim_mutations),
     whole(Long, "long-sim", "Simulated clusters, more seeds", || {
         LongRuns::short(runners::SEEDS_OF_EACH_CHANGE, 400).run()?;
-        LongRuns::availability(0, 124).run()
+        LongRuns::availability(0, 124).run()?;
+        LongRuns::racks(0, 60).run()
     }),
     whole(Long, "long-chaos", "Fifteen minutes of faults from a random seed. Needs root", || {
         runners::long_chaos(&TestBuild::Checked.broker()?, &["--minutes", "15", "--disk-mib", "1500"])

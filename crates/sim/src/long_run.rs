@@ -7,6 +7,7 @@
 //! 3. Every partition is read a final time, and the [`checker`] compares the history with the result.
 //!
 //! A plan from [`Plan::draw_availability`] has one fault, and [`availability`] and [`retention`] are checked while it lasts.
+//! One from [`Plan::draw_racks`] loses each rack in turn under the same checks, and [`racks`] is checked between the outages.
 //!
 //! [`shrink()`] reduces a failing plan to the parts that its failure needs.
 
@@ -19,6 +20,7 @@ mod liveness;
 mod nemesis;
 mod network_faults;
 mod plan;
+mod racks;
 mod retention;
 mod shrink;
 mod transaction_history;
@@ -127,9 +129,9 @@ pub fn run(plan: &Plan) -> Report {
     options.properties.extend(balancing.map(|(name, value)| (name.to_owned(), value)));
     options.has_spare_controllers = plan.balancer.as_ref().is_some_and(|balancer| balancer.has_spare_controllers);
     let mut cluster = Cluster::new(&options);
-    if let Some(racks) = plan.balancer.as_ref().map(|balancer| balancer.racks).filter(|racks| *racks > 0) {
-        for broker in 1..=i32::from(plan.brokers) {
-            cluster.configure(broker, [("broker.rack".to_owned(), format!("rack-{}", broker % racks))].into());
+    for node in 1..=i32::from(plan.nodes()) {
+        if let Some(rack) = plan.rack(node) {
+            cluster.configure(node, [("broker.rack".to_owned(), format!("rack-{rack}"))].into());
         }
     }
     // With several disks, the faults and the invariants assume that one disk affects one log directory.
@@ -282,6 +284,9 @@ impl Run {
                         Action::Fault(fault, target, duration) => {
                             if self.availability.is_none() {
                                 self.availability = AvailabilityChecker::start(&plan, self.invariants.newest(), now);
+                            }
+                            for detail in racks::missing_racks(&plan, self.invariants.newest()) {
+                                self.context.history().violate(now, "rack-missing", detail);
                             }
                             self.on_transition(now);
                             self.with_world(now, |nemesis, world| nemesis.begin(world, fault, target, *duration));

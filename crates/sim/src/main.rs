@@ -49,6 +49,9 @@ struct Arguments {
     /// Inject one fault for each seed, and require availability while it lasts. Ignores `--minutes`.
     #[arg(long, conflicts_with = "quorum_changes")]
     availability: bool,
+    /// Lose each of three racks in turn, and require availability throughout. Ignores `--minutes`.
+    #[arg(long, conflicts_with_all = ["quorum_changes", "availability", "mutations"])]
+    racks: bool,
     /// Disable each rule in turn, and report how many seeds it takes to detect that. `--seeds` sets the maximum.
     #[arg(long)]
     mutations: bool,
@@ -125,6 +128,9 @@ const AVAILABILITY_RULES: &[(&str, &str)] = &[
 /// Rules that only `--quorum-changes` exercises.
 const QUORUM_RULES: &[&str] = &["formation-id", "committed-entries"];
 
+/// Rules that only `--racks` exercises.
+const RACK_RULES: &[&str] = &["vote-return"];
+
 /// A seed that takes longer in real time is stuck.
 const REAL_TIME_LIMIT: Duration = Duration::from_secs(1800);
 
@@ -137,7 +143,7 @@ fn main() -> ExitCode {
             .iter()
             .chain(AVAILABILITY_RULES)
             .flat_map(|(names, _)| names.split('+'))
-            .chain(QUORUM_RULES.iter().copied());
+            .chain(QUORUM_RULES.iter().chain(RACK_RULES).copied());
         let is_known = |rule: &str| known.clone().any(|name| name == rule);
         assert!(rule.split('+').all(is_known), "no such rule: {rule}");
         vltava_types::mutation::switch_off(rule);
@@ -167,7 +173,13 @@ fn run_quorum_changes(seed: u64, arguments: &Arguments) -> ExitCode {
 }
 
 fn run_one(seed: u64, duration: Duration, arguments: &Arguments) -> ExitCode {
-    let mut plan = if arguments.availability { Plan::draw_availability(seed) } else { Plan::draw(seed, duration) };
+    let mut plan = if arguments.racks {
+        Plan::draw_racks(seed)
+    } else if arguments.availability {
+        Plan::draw_availability(seed)
+    } else {
+        Plan::draw(seed, duration)
+    };
     if arguments.no_transactions {
         plan.transactions = None;
     }
@@ -257,6 +269,7 @@ fn run_many(arguments: &Arguments) -> ExitCode {
     let work = match arguments.quorum_changes {
         true => format!("of quorum changes in {minutes:.1} minutes"),
         false if arguments.availability => format!("of availability in {minutes:.1} minutes"),
+        false if arguments.racks => format!("of lost racks in {minutes:.1} minutes"),
         false => format!(
             "with {hours:.1} simulated hours under faults in {minutes:.1} minutes ({:.2} hours a minute)",
             hours / minutes
@@ -312,6 +325,7 @@ fn run_in_a_process(seed: u64, arguments: &Arguments, without: Option<&str>) -> 
     command.args(["--shorten", &arguments.shorten().to_string()]);
     command.args(arguments.quorum_changes.then_some("--quorum-changes"));
     command.args(arguments.availability.then_some("--availability"));
+    command.args(arguments.racks.then_some("--racks"));
     // Freed memory is reused at once. Returning it to the operating system would cost a tenth of the run time.
     command.env("MIMALLOC_PURGE_DELAY", "-1");
     if let Some(rule) = without {

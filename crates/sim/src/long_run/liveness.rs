@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::history::{History, Outcome, PartitionKey};
 use super::invariants::InvariantChecker;
 use super::plan::{AdminOp, Plan, TopicKind};
+use super::racks::missing_racks;
 use super::workload::Context;
 use crate::cluster::Cluster;
 
@@ -78,6 +79,7 @@ pub fn unmet_conditions(
             missing.push(format!("{name}-{} is being moved: {partition:?}", id.partition));
         }
     }
+    missing.extend(missing_racks(plan, image));
     let silent = (0..plan.producers.len()).filter(|producer| !history.has_produced_after_healing(*producer));
     missing.extend(silent.map(|producer| format!("producer {producer} has no acknowledgement")));
     let mut kinds: Vec<&str> = operations(plan).iter().map(AdminOp::kind).collect();

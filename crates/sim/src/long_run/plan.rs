@@ -5,6 +5,7 @@ mod availability;
 mod balancer;
 mod display;
 mod draw;
+mod racks;
 mod random;
 mod steps;
 mod transactions;

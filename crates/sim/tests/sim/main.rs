@@ -16,6 +16,7 @@ mod operator;
 mod outages;
 mod planned_elections;
 mod quorum_changes;
+mod racks;
 mod raft_storage;
 mod share_groups;
 mod storage;

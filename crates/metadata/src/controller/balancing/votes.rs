@@ -5,7 +5,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use vltava_types::BrokerId;
+use vltava_types::{BrokerId, mutation};
 
 use crate::balancer::{Condition, Settings};
 use crate::controller::{Controller, VoterChange};
@@ -64,7 +64,7 @@ impl Controller {
         let is_settled = self.quorum.iter().all(|(id, member)| member.is_voter == voters.contains(id));
         let has_rack = |id: &BrokerId| rack(image, *id).is_some();
         let are_ready = voters.iter().all(|id| is_healthy(id) && has_rack(id));
-        if !is_settled || !are_ready || !self.balancing.is_stable(settings, now_ms) {
+        if !is_settled || !are_ready || !self.balancing.is_stable(settings, now_ms) || mutation::is_off("vote-return") {
             return None;
         }
         let is_active = |id: &BrokerId| self.balancing.conditions.get(id) == Some(&Condition::Active);

@@ -10,7 +10,7 @@ use crate::network::LinkSpeed;
 const WARM_UP: Duration = Duration::from_secs(10);
 
 /// The longest pause when one node or link is slow or cut.
-const FAILOVER_LIMIT: Duration = Duration::from_secs(10);
+pub(super) const FAILOVER_LIMIT: Duration = Duration::from_secs(10);
 
 /// The longest pause when only the quorum is away, on a fast network. It is less than a session and an election.
 const NO_QUORUM_LIMIT: Duration = Duration::from_secs(2);
@@ -56,6 +56,8 @@ pub struct Availability {
     pub moves_leader: bool,
     /// Whether the quorum must commit, and purge its log.
     pub purges: bool,
+    /// Whether the voters and every ISR must span the racks when a fault begins, and after healing.
+    pub spans_racks: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -161,6 +163,7 @@ impl Plan {
             includes_new_clients: is_quorum_away,
             moves_leader: case == Case::Node(Role::Leader, NodeFault::SlowDisk),
             purges: !is_quorum_away,
+            spans_racks: false,
         };
         let mut plan = Self {
             seed,

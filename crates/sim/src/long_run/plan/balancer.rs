@@ -17,7 +17,7 @@ pub struct BalancerPlan {
     pub min_imbalance_bytes: u64,
     pub max_moves: u16,
     pub throttle_bytes_per_second: u64,
-    /// Brokers take the racks in turn. With 0, they have none.
+    /// Nodes take the racks in turn. With 0, they have none.
     pub racks: i32,
     /// Whether the learners have the controller role, so that one can replace a dead voter.
     pub has_spare_controllers: bool,
