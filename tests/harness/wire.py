@@ -1,5 +1,6 @@
 """Kafka's wire protocol by hand, for what clients do not offer or would never send."""
 
+import math
 import socket
 import struct
 import time
@@ -17,6 +18,7 @@ ERRORS = {
 }
 
 PRODUCE, METADATA, API_VERSIONS, ELECT_LEADERS, REASSIGN, DESCRIBE_QUORUM, UNREGISTER_BROKER = 0, 3, 18, 43, 45, 55, 64
+SO_TIMESTAMP = 29
 OFFSET_FETCH = 9
 
 
@@ -118,6 +120,18 @@ class Reader:
         for _ in range(self.uvarint()):
             self.uvarint()
             self.take(self.uvarint())
+
+
+def record_arrivals(connection: socket.socket) -> None:
+    """Makes `arrival` work for the bytes that arrive from now on."""
+    connection.setsockopt(socket.SOL_SOCKET, SO_TIMESTAMP, 1)
+
+
+def arrival(connection: socket.socket) -> float:
+    """When the kernel received the next byte, beneath any TLS. Infinite if the connection was closed instead."""
+    _, messages, _, _ = socket.socket.recvmsg(connection, 1, 64, socket.MSG_PEEK)
+    seconds, microseconds = struct.unpack("ll", messages[0][2]) if messages else (math.inf, 0)
+    return seconds + microseconds / 1e6
 
 
 def uvarint(value: int) -> bytes:

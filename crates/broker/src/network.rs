@@ -9,6 +9,7 @@ mod limits;
 mod metrics;
 pub mod server;
 pub(crate) mod stream;
+pub(crate) mod turns;
 
 use tokio::sync::watch;
 

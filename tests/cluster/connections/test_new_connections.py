@@ -1,9 +1,6 @@
 """Limits on the rate of connections, and bursts of TLS handshakes."""
 
-import math
-import socket
 import ssl
-import struct
 import subprocess
 import time
 from collections.abc import Callable
@@ -19,7 +16,6 @@ from harness.secure import SecureCluster
 
 RATE = "max.connection.creation.rate"
 QUOTA = "connection_creation_rate"
-SO_TIMESTAMP = 29
 
 
 def configs(broker: Broker, arguments: str) -> str:
@@ -42,13 +38,6 @@ def client_hello(*protocols: str) -> bytes:
     with suppress(ssl.SSLWantReadError):
         context.wrap_bio(ssl.MemoryBIO(), outgoing, server_hostname="localhost").do_handshake()
     return outgoing.read()
-
-
-def arrival(connection: socket.socket) -> float:
-    """When the kernel received the next byte, beneath any TLS. Infinite if the connection was closed instead."""
-    _, messages, _, _ = socket.socket.recvmsg(connection, 1, 64)
-    seconds, microseconds = struct.unpack("ll", messages[0][2]) if messages else (math.inf, 0)
-    return seconds + microseconds / 1e6
 
 
 @pytest.mark.parametrize("setting", [RATE, f"listener.name.plaintext.{RATE}"])
@@ -97,15 +86,15 @@ def test_requests_and_nodes_overtake_a_burst_of_handshakes(tmp_path: Path) -> No
             wire.api_versions(connected)
         *clients, node = sockets
         for each in [*sockets, connected.socket]:
-            each.setsockopt(socket.SOL_SOCKET, SO_TIMESTAMP, 1)
+            wire.record_arrivals(each)
         broker.pause()
         for client in clients:
             client.sendall(hello)
         node.sendall(client_hello("vltava-node"))
         connected.send(wire.API_VERSIONS, 0, b"")
         broker.resume()
-        median = sorted(map(arrival, clients))[len(clients) // 2]
-        assert arrival(node) < median and arrival(connected.socket) < median
+        median = sorted(map(wire.arrival, clients))[len(clients) // 2]
+        assert wire.arrival(node) < median and wire.arrival(connected.socket) < median
 
 
 def test_silent_connections_keep_nobody_from_a_port_that_nodes_share(tmp_path: Path) -> None:

@@ -51,6 +51,7 @@ use crate::network::connection::reader::{Frame, FrameReader, ReadError};
 use crate::network::connection::writer::{ResponseQueue, WriteError, response_queue};
 use crate::network::limits::{IDLE_AFTER, Slot, TooMany};
 use crate::network::stream::Stream;
+use crate::network::turns::TurnTaker;
 use crate::network::{is_stopped, stopped};
 use crate::quotas::{ConnectionMeter, Meter};
 use crate::shares::sessions::ConnectionGuard;
@@ -81,13 +82,14 @@ pub(crate) async fn serve(
     broker: Arc<Broker>,
     info: ConnectionInfo,
     accepted: Accepted,
+    turns: TurnTaker,
     stopping: watch::Receiver<bool>,
 ) {
     let peer = info.peer;
     let listener = info.listener.clone();
     let counters = broker.counters.listeners().get(&listener);
     let _open = counters.map(ListenerCounters::on_opened);
-    let ended = AssertUnwindSafe(exchange(Arc::clone(&broker), info, accepted, stopping)).catch_unwind().await;
+    let ended = AssertUnwindSafe(exchange(Arc::clone(&broker), info, accepted, turns, stopping)).catch_unwind().await;
     if let (Some(counters), Ok(Err(ended))) = (counters, &ended) {
         if ended.is_invalid_request() {
             counters.invalid_request.fetch_add(1, Ordering::Relaxed);
@@ -161,6 +163,7 @@ async fn exchange(
     broker: Arc<Broker>,
     info: ConnectionInfo,
     accepted: Accepted,
+    turns: TurnTaker,
     mut stopping: watch::Receiver<bool>,
 ) -> Result<(), Ended> {
     let network = &broker.config.network;
@@ -170,11 +173,14 @@ async fn exchange(
     let socket = if let Stream::Socket(socket) = &transport { socket.buffers() } else { None };
     let is_tls = matches!(transport, Stream::Socket(Transport::Tls(_)));
     let mut connection_meter = ConnectionMeter::new(&broker.quotas);
-    let work = connection_meter.work().clone();
+    let (work, writer_turns) = (connection_meter.work().clone(), turns.clone());
     let (read_half, mut writer): (Box<dyn AsyncRead + Send + Unpin>, _) = match transport {
         Stream::Socket(Transport::Plain(stream)) => {
             let (read_half, write_half) = stream.into_split();
-            let writer = async move { work.measure(pin!(writer::write_responses(queued, write_half, idle))).await };
+            let writer = async move {
+                let write = pin!(writer::write_responses(queued, write_half, idle));
+                writer_turns.run(pin!(work.measure(write))).await
+            };
             (Box::new(read_half), task::spawn(writer))
         }
         copied => {
@@ -182,7 +188,10 @@ async fn exchange(
             let usage = responses.usage();
             let writer = async move {
                 let sink = EncryptedSink::new(&mut write_half, &usage);
-                let written = work.measure(pin!(writer::write_responses(queued, sink, idle))).await;
+                let written = {
+                    let write = pin!(writer::write_responses(queued, sink, idle));
+                    writer_turns.run(pin!(work.measure(write))).await
+                };
                 if !matches!(written, Err(WriteError::SlowReader)) {
                     // Sends close_notify. The client may be gone already.
                     let _ = write_half.shutdown().await;
@@ -204,7 +213,7 @@ async fn exchange(
         .map(|socket| broker.connection_buffers.register(socket, is_tls, responses.usage(), writer.abort_handle()));
 
     let identity = (principal, sasl);
-    let limits = (slot.as_mut(), &mut connection_meter);
+    let limits = (slot.as_mut(), &mut connection_meter, &turns);
     let ended = tokio::select! {
         biased;
         () = responses.closed() => Ok(()),
@@ -225,7 +234,7 @@ async fn handle_requests<R: AsyncRead + Unpin>(
     broker: &Arc<Broker>,
     info: &ConnectionInfo,
     (mut principal, sasl): (Principal, Option<sasl::ServerConfig>),
-    (mut slot, connection_meter): (Option<&mut Slot>, &mut ConnectionMeter<'_>),
+    (mut slot, connection_meter, turns): (Option<&mut Slot>, &mut ConnectionMeter<'_>, &TurnTaker),
     frames: &mut FrameReader<R>,
     responses: &ResponseQueue,
     stopping: &mut watch::Receiver<bool>,
@@ -257,9 +266,10 @@ async fn handle_requests<R: AsyncRead + Unpin>(
         // The frame comes first, because waiting for the stop takes a lock that all connections share.
         let frame = {
             let next = pin!(next_frame(frames, responses, idle, slot.as_deref()));
+            let next = pin!(connection_meter.work().measure(next));
             tokio::select! {
                 biased;
-                frame = connection_meter.work().measure(next) => frame?,
+                frame = turns.run(next) => frame?,
                 () = stopped(stopping) => None,
             }
         };
@@ -349,10 +359,11 @@ async fn handle_requests<R: AsyncRead + Unpin>(
                 let answer = {
                     // `select!` would move this large future several times.
                     let begun = pin!(begin(&caller, &context, &header, body, durations));
+                    let begun = pin!(connection_meter.work().measure(begun));
                     tokio::select! {
                         biased;
                         never = report_disconnect(frames, &caller), if header.api == ApiKey::ShareFetch => match never {},
-                        answer = connection_meter.work().measure(begun) => answer,
+                        answer = turns.run(begun) => answer,
                         never = release_while_waiting(&mut share, header.api) => match never {},
                     }
                 };

@@ -31,6 +31,7 @@ use crate::metrics::clients::{self, Kind, Trouble};
 use crate::network::connection::Accepted;
 use crate::network::limits::{Bounds, ConnectionLimits, Slot, TooMany};
 use crate::network::stream::Stream;
+use crate::network::turns::{TurnTaker, Turns};
 use crate::network::{connection, stopped};
 use crate::quotas::connection_rate::Verdict;
 use crate::security::Security;
@@ -73,6 +74,8 @@ struct Shared {
     config: Arc<BrokerConfig>,
     memory: MemoryBudget,
     handshakes: Arc<Pacer>,
+    /// By data thread.
+    turns: Arc<[Arc<Turns>]>,
 }
 
 impl Shared {
@@ -151,6 +154,7 @@ impl Server {
             config: Arc::new(config.clone()),
             memory: MemoryBudget::new(config),
             handshakes: Arc::default(),
+            turns: (0..data_threads::count()).map(|_| Turns::new()).collect(),
         };
         let handshakes = Arc::clone(&shared.handshakes);
         let mut server =
@@ -262,9 +266,10 @@ async fn accept(listener: TcpListener, name: String, listener_security: Listener
                     // A dual-stack socket reports IPv4 clients as `::ffff:a.b.c.d`.
                     let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
                     let info = ConnectionInfo { peer, listener: name.clone() };
-                    let connection = admit(stream, info, listener_security.clone(), shared.clone());
+                    let turns = shared.turns[thread].join();
+                    let connection = admit(stream, info, listener_security.clone(), turns, shared.clone());
                     connections.spawn_on(task::pausable(connection), &data_threads::runtime(thread));
-                    thread = (thread + 1) % data_threads::count();
+                    thread = (thread + 1) % shared.turns.len();
                 }
                 Err(error) => {
                     warn!(name: "every-second", listener = name, "cannot accept a connection: {error}");
@@ -282,7 +287,13 @@ async fn accept(listener: TcpListener, name: String, listener_security: Listener
 }
 
 /// Serves one connection, if the connection limits allow it.
-async fn admit(stream: Detached, info: ConnectionInfo, listener_security: ListenerSecurity, mut shared: Shared) {
+async fn admit(
+    stream: Detached,
+    info: ConnectionInfo,
+    listener_security: ListenerSecurity,
+    turns: TurnTaker,
+    mut shared: Shared,
+) {
     let accepted = match receive(stream, &info, &listener_security, &shared).await {
         Ok(Some(received)) => received,
         Ok(None) => return,
@@ -302,7 +313,7 @@ async fn admit(stream: Detached, info: ConnectionInfo, listener_security: Listen
             Ok(None) | Err(_) => return,
         },
     };
-    connection::serve(broker, info, accepted, shared.stopping).await;
+    connection::serve(broker, info, accepted, turns, shared.stopping).await;
 }
 
 /// Runs the TLS handshake and takes a connection slot. `None` if a limit forbids it, or if the connection is from another

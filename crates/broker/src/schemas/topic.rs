@@ -20,6 +20,7 @@ use vltava_types::{BrokerId, ErrorCode, PartitionIndex, TopicId};
 
 use crate::network::connection::{self, Accepted};
 use crate::network::stream::Stream;
+use crate::network::turns::Turns;
 use crate::topic_creation::{SCHEMAS_TOPIC, default_topic};
 use crate::{Broker, ConnectionInfo};
 
@@ -139,6 +140,7 @@ fn serve(broker: Arc<Broker>, transport: Stream, peer: SocketAddr) {
     task::spawn(async move {
         // The registry closes the connection when this broker stops leading.
         let (_never, stopping) = watch::channel(false);
-        connection::serve(broker, info, accepted, stopping).await;
+        // With a queue of its own, the registry waits for no client.
+        connection::serve(broker, info, accepted, Turns::new().join(), stopping).await;
     });
 }
