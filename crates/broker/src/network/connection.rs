@@ -173,7 +173,7 @@ async fn exchange(
     let socket = if let Stream::Socket(socket) = &transport { socket.buffers() } else { None };
     let is_tls = matches!(transport, Stream::Socket(Transport::Tls(_)));
     let mut connection_meter = ConnectionMeter::new(&broker.quotas);
-    let (work, writer_turns) = (connection_meter.work().clone(), turns.clone());
+    let (work, writer_turns) = (connection_meter.work().clone(), turns.for_writer());
     let (read_half, mut writer): (Box<dyn AsyncRead + Send + Unpin>, _) = match transport {
         Stream::Socket(Transport::Plain(stream)) => {
             let (read_half, write_half) = stream.into_split();

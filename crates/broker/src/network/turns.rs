@@ -19,7 +19,9 @@ use tokio::time::Instant;
 /// Within these bounds, a slice is as long as the time that clients did not use since the last one began. Busy
 /// replication therefore cannot starve them.
 const MIN_SLICE: Duration = Duration::from_millis(1);
-const MAX_SLICE: Duration = Duration::from_millis(5);
+const MAX_SLICE: Duration = Duration::from_millis(20);
+
+const NO_CONNECTION: u64 = u64::MAX;
 
 /// The queue of one data thread.
 pub(crate) struct Turns {
@@ -33,11 +35,11 @@ pub(crate) struct Turns {
     next_id: AtomicU64,
 }
 
-/// One connection's access to the [`Turns`] of its thread. Its reader and its writer each have a clone.
-#[derive(Clone)]
+/// One connection's access to the [`Turns`] of its thread.
 pub(crate) struct TurnTaker {
     turns: Arc<Turns>,
     id: u64,
+    is_writer: bool,
 }
 
 impl Turns {
@@ -46,13 +48,13 @@ impl Turns {
             queue: Mutex::new(Instant::now()),
             slice_nanos: AtomicU64::new(nanos(MIN_SLICE)),
             spent_nanos: AtomicU64::new(0),
-            current: AtomicU64::new(0),
+            current: AtomicU64::new(NO_CONNECTION),
             next_id: AtomicU64::new(0),
         })
     }
 
     pub(crate) fn join(self: &Arc<Self>) -> TurnTaker {
-        TurnTaker { turns: Arc::clone(self), id: self.next_id.fetch_add(1, Relaxed) }
+        TurnTaker { turns: Arc::clone(self), id: self.next_id.fetch_add(1, Relaxed), is_writer: false }
     }
 
     fn has_time(&self) -> bool {
@@ -71,6 +73,10 @@ impl Turns {
 }
 
 impl TurnTaker {
+    pub(super) fn for_writer(&self) -> Self {
+        Self { turns: Arc::clone(&self.turns), id: self.id, is_writer: true }
+    }
+
     /// Waits for a turn before each poll of `work`. Once polled, the result must be polled until it completes or is
     /// dropped, because it may be the first in the queue.
     pub(super) async fn run<F: Future>(&self, mut work: Pin<&mut F>) -> F::Output {
@@ -89,8 +95,15 @@ impl TurnTaker {
     async fn wait(&self) {
         let turns = &self.turns;
         // A connection reads a request, handles it and writes the response without queueing three times.
-        if turns.current.load(Relaxed) == self.id && turns.has_time() {
-            return;
+        if turns.current.load(Relaxed) == self.id {
+            if turns.has_time() {
+                return;
+            }
+            // The writer may exceed the slice once. Otherwise a burst would build all its responses before it sent any.
+            if self.is_writer {
+                turns.current.store(NO_CONNECTION, Relaxed);
+                return;
+            }
         }
         let mut first = turns.queue.lock().await;
         if !turns.has_time() {
@@ -171,15 +184,25 @@ mod tests {
     async fn busy_replication_leaves_the_clients_their_share() {
         let begun = Instant::now();
         let connections = burst(&Turns::new(), 400);
-        let replication = task::spawn(async {
+        let catch_up = || async {
             loop {
-                compute(MAX_SLICE);
+                compute(Duration::from_millis(2));
                 tokio::task::yield_now().await;
             }
-        });
+        };
+        let streams: Vec<JoinHandle<()>> = (0..10).map(|_| task::spawn(catch_up())).collect();
         join_all(connections).await;
-        replication.abort();
-        // With slices of the minimum length, it would take 600 ms.
-        assert!(begun.elapsed() < Duration::from_millis(300), "took {:?}", begun.elapsed());
+        streams.iter().for_each(JoinHandle::abort);
+        // With slices of the minimum length, it would take two seconds.
+        assert!(begun.elapsed() < Duration::from_millis(500), "took {:?}", begun.elapsed());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_response_is_written_in_the_turn_of_its_request() {
+        let reader = Turns::new().join();
+        let writer = reader.for_writer();
+        reader.run(pin!(async { compute(MIN_SLICE * 2) })).await;
+        assert!(writer.wait().now_or_never().is_some());
+        assert!(writer.wait().now_or_never().is_none(), "only once");
     }
 }
