@@ -15,8 +15,8 @@ pub(super) const FAILOVER_LIMIT: Duration = Duration::from_secs(10);
 /// The longest pause when only the quorum is away, on a fast network. It is less than a session and an election.
 const NO_QUORUM_LIMIT: Duration = Duration::from_secs(2);
 
-/// A slow network adds this many round trips to that limit, for the steps of a new producer's first transaction.
-const TRANSACTION_ROUND_TRIPS: u32 = 10;
+/// A slow network adds this many round trips to a limit for new clients, for the steps of a producer's first transaction.
+pub(super) const TRANSACTION_ROUND_TRIPS: u32 = 10;
 
 /// Just before a session can expire.
 const SECOND_CUT: Duration = Duration::from_millis(1_400);

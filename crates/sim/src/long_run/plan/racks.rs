@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::availability::FAILOVER_LIMIT;
+use super::availability::{FAILOVER_LIMIT, TRANSACTION_ROUND_TRIPS};
 use super::random::Draw;
 use super::{Action, Availability, BalancerPlan, CLIENT_HOSTS, Fault, NetworkFault, Plan, Step, Target};
 
@@ -55,10 +55,13 @@ impl Plan {
             // The balancer does not spread the votes of a quorum with dedicated controllers.
             has_spare_controllers: controllers == 0,
         };
+        let base = Self::draw_availability(seed);
+        // A new client may ask a broker that it reaches, and that cannot learn the new leaders.
+        let includes_new_clients = outage != Outage::Isolated;
+        let round_trip = base.links.filter(|_| includes_new_clients).map_or(Duration::ZERO, |links| links.round_trip);
         let availability = Availability {
-            limit: FAILOVER_LIMIT,
-            // A new client may ask a broker that it reaches, and that cannot learn the new leaders.
-            includes_new_clients: outage != Outage::Isolated,
+            limit: FAILOVER_LIMIT + round_trip * TRANSACTION_ROUND_TRIPS,
+            includes_new_clients,
             moves_leader: false,
             purges: false,
             spans_racks: true,
@@ -71,7 +74,7 @@ impl Plan {
             balancer: Some(balancer),
             availability: Some(availability),
             steps: vec![],
-            ..Self::draw_availability(seed)
+            ..base
         };
         // Every broker leads a partition.
         plan.topics[0].partitions = i32::from(brokers);
