@@ -180,9 +180,11 @@ impl Pace {
     fn slow_down(&mut self) {
         // If slow requests return at less than half the rate, only the lowest rate can show whether moves cause them.
         let is_in_doubt = self.slow_at_rate.is_none() && self.rate < self.troubled_rate / 2.0;
+        // Moves start near the lowest rate, so reaching it in one step may be due to a single hiccup.
+        let is_repeated = self.troubled_rate > 0.0;
         self.troubled_rate = self.troubled_rate.max(self.rate);
         self.rate /= 2.0;
-        if is_in_doubt || self.rate <= MIN_RATE {
+        if is_in_doubt || (is_repeated && self.rate <= MIN_RATE) {
             (self.rate, self.trial_periods) = (MIN_RATE, TRIAL_PERIODS);
         }
     }
@@ -326,6 +328,26 @@ mod tests {
             run(&mut pace, 60, true, |_| 5);
             let rates = with_hiccups(&mut pace, 600, true, hiccups, u64::MAX);
             assert!(rates[500..].iter().all(|rate| *rate > 100 * MIB), "{hiccups:?}: {rates:?}");
+        }
+    }
+
+    #[test]
+    fn one_hiccup_at_the_start_of_the_moves_starts_no_trial() {
+        for start in 0..10 {
+            let mut pace = quiet();
+            run(&mut pace, start, true, |_| 5);
+            let rates = with_hiccups(&mut pace, 30, true, (usize::MAX, 1), u64::MAX);
+            assert!(rates[29] > MIB, "{start}: {rates:?}");
+        }
+    }
+
+    #[test]
+    fn hiccups_that_recur_before_the_rate_has_doubled_are_recognized_in_a_trial() {
+        for interval in 4..=26 {
+            let mut pace = quiet();
+            run(&mut pace, 3, true, |_| 5);
+            let rates = with_hiccups(&mut pace, 600, true, (interval, 1), u64::MAX);
+            assert!(rates[500..].iter().all(|rate| *rate > 100 * MIB), "{interval}: {rates:?}");
         }
     }
 
