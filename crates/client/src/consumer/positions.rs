@@ -373,6 +373,15 @@ impl Positions {
         }
     }
 
+    /// A quota left the partition out of the response. Schedules a retry at the same broker.
+    pub fn on_throttled(&mut self, requested: &PartitionRequest) {
+        if let Some(position) = self.current_position(requested)
+            && let State::Fetching(offset, _) = position.state
+        {
+            (position.state, position.ends) = (State::Ready(offset), None);
+        }
+    }
+
     /// The response has no records, and names the broker to fetch from. A follower may name the leader.
     pub fn on_redirected(&mut self, requested: &PartitionRequest, broker: i32, view: &ClusterView, until: Instant) {
         self.on_no_response(requested);

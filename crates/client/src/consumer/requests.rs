@@ -190,6 +190,10 @@ impl Consumer {
                 return report_if_permanent(error);
             }
         };
+        if response.throttle_time_ms > 0 && response.responses.is_empty() {
+            requested.iter().for_each(|requested| self.positions.on_throttled(requested));
+            return Ok(());
+        }
         let (mut outcome, now) = (Ok(()), Instant::now());
         for topic in response.responses {
             let name: Arc<str> = topic.topic.as_str().into();

@@ -74,6 +74,21 @@ async fn an_offset_that_is_out_of_a_followers_range_is_tried_at_the_leader() {
     assert_eq!(fetches(&mut consumer)[0].offset, Offset(3));
 }
 
+#[tokio::test]
+async fn a_throttled_fetch_is_repeated_at_the_same_follower() {
+    let mut consumer = consumer().with_rack("b");
+    consumer.positions.assign([(partition(0), Start::Offset(Offset(3)))]);
+    let requested = fetches(&mut consumer);
+    let redirection = make!(PartitionData { preferred_read_replica: 2 });
+    consumer.on_completion(fetched(requested, vec![redirection])).expect("no error");
+    for throttle_time_ms in [100, 0] {
+        let requested = consumer.positions.take_fetches(&consumer.view, |_| true).0.remove(&2).expect("it stays");
+        let empty = make!(FetchResponse { throttle_time_ms });
+        consumer.on_completion(Completion::Fetched(2, requested, Ok(empty))).expect("no error");
+    }
+    assert_eq!(fetches(&mut consumer)[0].offset, Offset(3), "no quota explains the second response");
+}
+
 /// Buffers `count` records in the consumer, which delivers one per poll.
 fn buffer(consumer: &mut Consumer, count: i64) {
     consumer.positions.assign([(partition(0), Start::Offset(Offset(0)))]);
