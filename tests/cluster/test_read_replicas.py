@@ -1,6 +1,7 @@
 """Consumers that say where they are read from a replica near to them (KIP-392)."""
 
 import json
+import struct
 import subprocess
 import time
 from contextlib import ExitStack
@@ -9,6 +10,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
+from harness import wire
 from harness.commands import run_vltava, vltava
 from harness.connect import Worker
 from harness.kafka import java_command
@@ -85,6 +87,32 @@ def create_led_by_broker_1(cluster) -> None:
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
     admin.create_topics([NewTopic("near", 1, replica_assignment=[[1, 2, 3]])])["near"].result(60)
     cluster.wait_in_sync("near")
+
+
+def preferred_replica(broker, rack: str) -> int:
+    """The replica that the broker names to a consumer in `rack`, or -1 if it serves the consumer itself."""
+    limits = struct.pack(">iiiibii", -1, 0, 0, 1 << 20, 0, 0, -1)
+    topics = struct.pack(">i", 1) + wire.string("near") + struct.pack(">iiiqqi", 1, 0, -1, 0, -1, 1 << 20)
+    with broker.connect() as connection:
+        response = connection.call(1, 11, limits + topics + struct.pack(">i", 0) + wire.string(rack))
+    # The throttle time, the error, the session and the number of topics.
+    response.take(14)
+    assert response.string() == "near"
+    # The number of partitions, the partition, its error and three offsets, and the aborted transactions.
+    response.take(38)
+    return response.int32()
+
+
+def test_a_follower_in_the_wrong_rack_names_the_leader(make_cluster):
+    cluster = make_cluster(racks=RACKS, replica_selector_class=SELECTOR, **REPLICATED)
+    create_led_by_broker_1(cluster)
+    leader, follower = cluster.broker(1), cluster.broker(2)
+    wait_for("the follower to serve its rack", lambda: preferred_replica(follower, "b") == -1)
+    wait_for("the follower to name the leader", lambda: preferred_replica(follower, "a") == 1)
+    assert [preferred_replica(follower, rack) for rack in ("a", "b", "c", "elsewhere", "")] == [1, -1, 1, -1, -1]
+    assert preferred_replica(leader, "a") == -1
+    cluster.broker(3).stop()
+    wait_for("the follower to serve a rack without in-sync replicas", lambda: preferred_replica(follower, "c") == -1)
 
 
 def bytes_read(cluster) -> dict[str, tuple[list[str], int, int]]:

@@ -2,6 +2,8 @@
 //!
 //! Every other client gets Kafka's answer, because one client's remedy can be another's failure. franz-go, for example,
 //! takes a closed connection for a missing SASL login, and does not retry.
+//!
+//! One remedy suits all clients, and is therefore in `fetch::read_replica`: a follower in the wrong rack names the leader.
 
 use std::sync::OnceLock;
 

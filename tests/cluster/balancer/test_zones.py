@@ -171,8 +171,7 @@ def test_each_zone_is_lost_in_turn(tmp_path, report):
             wait_placed(cluster, lambda found: found == ZONES)
             wait_settled(cluster, TIMEOUT)
             wait_led_by(cluster, "zone-a")
-            clients.wait_written()
-            clients.wait_read()
+            clients.wait_reading_in_their_zones(cluster)
             doctor.wait_cleared(cluster, f"{doctor.ANY_FAULT}|the loss of rack")
             assert "the loss of rack" not in type_command(cluster, run_doctor).stdout
 
@@ -180,9 +179,6 @@ def test_each_zone_is_lost_in_turn(tmp_path, report):
         assert type_command(cluster, name_leader_racks).returncode == 0
         wait_led_by(cluster, "zone-a")
         clients = Clients(cluster, cleanup)
-        # Only before the first loss. If its follower becomes the leader, librdkafka returns to the old leader, and can
-        # miss the new one while that move is pending. It then stays at the old leader, which is in another zone.
-        clients.wait_reading_in_their_zones(cluster)
         wait_healthy()
 
         for zone in ZONES:

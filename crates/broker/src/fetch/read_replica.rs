@@ -5,6 +5,10 @@
 //!
 //! A follower that can no longer keep its consumers up to date names the leader in the same field. An error would not
 //! do: franz-go retries at the follower for as long as the leader epoch stays the same.
+//!
+//! Unlike in Kafka, so does a follower outside the consumer's rack, if an in-sync replica is in that rack. When
+//! librdkafka's follower becomes the leader, librdkafka starts a move to the old leader, and may not cancel it when it
+//! learns of the new one (`rd_kafka_toppar_broker_update`). It then fetches from the old leader without a time limit.
 
 use vltava_types::{BrokerId, ErrorCode, Offset};
 
@@ -33,11 +37,11 @@ pub fn preferred_follower<'a>(
 /// Whether a broker that does not lead the partition sends a consumer back to the leader, after a read with this error.
 ///
 /// NOT_LEADER_OR_FOLLOWER means that it has no replica any more, or no session with the controller. Without a session
-/// it would not learn that it has left the ISR.
-pub const fn returns_to_leader(error: Option<ErrorCode>, is_out_of_sync: bool) -> bool {
+/// it would not learn that it has left the ISR. A follower is unsuitable if it is out of sync, or in the wrong rack.
+pub const fn returns_to_leader(error: Option<ErrorCode>, is_unsuitable: bool) -> bool {
     match error {
         Some(ErrorCode::NotLeaderOrFollower) => true,
-        None | Some(ErrorCode::OffsetNotAvailable | ErrorCode::KafkaStorageError) => is_out_of_sync,
+        None | Some(ErrorCode::OffsetNotAvailable | ErrorCode::KafkaStorageError) => is_unsuitable,
         Some(_) => false,
     }
 }
@@ -50,7 +54,7 @@ mod tests {
 
     #[test]
     fn a_follower_keeps_its_consumers_only_while_it_is_known_to_be_in_sync() {
-        let returns = |error| [false, true].map(|is_out_of_sync| returns_to_leader(error, is_out_of_sync));
+        let returns = |error| [false, true].map(|is_unsuitable| returns_to_leader(error, is_unsuitable));
         assert_eq!(returns(None), [false, true]);
         assert_eq!(returns(Some(ErrorCode::OffsetNotAvailable)), [false, true]);
         assert_eq!(returns(Some(ErrorCode::NotLeaderOrFollower)), [true, true]);

@@ -40,6 +40,8 @@ pub struct Target {
     pub has_backlog: bool,
     /// Another replica is in the client's rack. Its progress can make it the preferred one, and wakes no watcher.
     may_be_redirected: bool,
+    /// This broker is a follower outside the client's rack, and an in-sync replica is in that rack.
+    is_in_wrong_rack: bool,
 }
 
 /// What the response's limits leave for one partition, in bytes.
@@ -77,6 +79,7 @@ impl Target {
             next_offset: Offset(position.fetch_offset),
             has_backlog: false,
             may_be_redirected: false,
+            is_in_wrong_rack: false,
         }
     }
 
@@ -91,6 +94,8 @@ impl Target {
         let state = context.image.partition(partition.id().topic_id, partition.id().partition);
         self.may_be_redirected =
             !is_near(&context.broker.node_id) && state.is_some_and(|state| state.replicas.iter().any(is_near));
+        self.is_in_wrong_rack = self.may_be_redirected
+            && state.is_some_and(|state| state.leader != Some(context.broker.node_id) && state.isr.iter().any(is_near));
     }
 
     pub fn record_bytes(&self) -> usize {
@@ -154,20 +159,21 @@ impl Target {
 
     /// Reads from the client's position.
     pub async fn read(&mut self, broker: &Broker, limits: &Limits, allowance: Allowance) {
-        let is_out_of_sync = self.is_out_of_sync(limits);
+        let is_unsuitable = self.is_unsuitable(limits);
         // Clients drop the records of a response that names another replica.
-        self.return_to = if is_out_of_sync { self.other_leader(broker) } else { None };
+        self.return_to = if is_unsuitable { self.other_leader(broker) } else { None };
         self.read_records(broker, limits, allowance).await;
-        if limits.client_rack.is_none() || !returns_to_leader(self.result.as_ref().err().copied(), is_out_of_sync) {
+        if limits.client_rack.is_none() || !returns_to_leader(self.result.as_ref().err().copied(), is_unsuitable) {
             self.return_to = None;
         } else if self.result.is_err() {
             self.return_to = self.other_leader(broker);
         }
     }
 
-    /// Whether the client may have been sent to this replica, which has since left the ISR.
-    fn is_out_of_sync(&self, limits: &Limits) -> bool {
-        limits.client_rack.is_some() && self.partition.as_ref().is_some_and(|partition| partition.is_out_of_sync())
+    /// Whether the client has a rack, and the leader should choose another replica for it.
+    fn is_unsuitable(&self, limits: &Limits) -> bool {
+        limits.client_rack.is_some()
+            && (self.is_in_wrong_rack || self.partition.as_ref().is_some_and(|partition| partition.is_out_of_sync()))
     }
 
     /// The leader, if that is another broker. `None` too if the client has another leader epoch, because one of the two
@@ -202,7 +208,7 @@ impl Target {
     /// Returns `false` if there were none so far, or if more than the end of the log has changed.
     pub async fn count_new_records(&mut self, broker: &Broker, limits: &Limits, allowance: Allowance) -> bool {
         let before = match &self.result {
-            Ok(result) if self.found_bytes > 0 && !self.is_out_of_sync(limits) => {
+            Ok(result) if self.found_bytes > 0 && !self.is_unsuitable(limits) => {
                 (result.leader_epoch, result.log_start_offset)
             }
             _ => return false,
