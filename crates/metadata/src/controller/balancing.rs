@@ -252,7 +252,7 @@ impl ControllerConfig {
         Settings::read(&self.balancer_configs(image))
     }
 
-    fn leader_racks(&self, image: &ClusterImage) -> LeaderRacks {
+    pub(super) fn leader_racks(&self, image: &ClusterImage) -> LeaderRacks {
         LeaderRacks::read(&self.balancer_configs(image))
     }
 

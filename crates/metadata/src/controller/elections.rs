@@ -14,6 +14,7 @@ use vltava_types::{BrokerId, ErrorCode, TopicPartition};
 
 use super::draft::{Draft, error};
 use super::{Controller, ControllerError, Decision, ElectionType};
+use crate::balancer::LeaderRacks;
 use crate::elections::ElectionState;
 use crate::image::{ClusterImage, PartitionImage};
 use crate::record::MetadataRecord;
@@ -73,6 +74,7 @@ impl Controller {
 
     /// Moves leaderships back to preferred leaders that are in the ISR again, for each broker that lacks more than
     /// `leader.imbalance.per.broker.percentage` of its preferred leaderships and has not asked for a handover lately.
+    /// The percentage does not apply to topics with leader racks.
     pub(super) fn balance_leaders(&mut self, image: &ClusterImage, now_ms: i64) -> Vec<MetadataRecord> {
         let interval_ms = self.config.leader_imbalance_check_interval_ms;
         let due_at_ms = *self.next_balancing_ms.get_or_insert(now_ms.saturating_add(interval_ms));
@@ -81,7 +83,8 @@ impl Controller {
         }
         let mut draft = Draft::new(image, &self.config, &self.sessions);
         let mut elections = 0;
-        for partition in imbalanced_partitions(image, self.config.leader_imbalance_per_broker_percentage) {
+        let percentage = self.config.leader_imbalance_per_broker_percentage;
+        for partition in imbalanced_partitions(image, percentage, &self.config.leader_racks(image)) {
             let mut update = draft.update(partition);
             let is_impaired = update.target.preferred_leader().is_some_and(|it| self.handovers.is_impaired(it));
             // A move of the balancer ends with its own election.
@@ -177,7 +180,8 @@ fn is_needed(election_type: ElectionType, partition: &PartitionImage) -> bool {
 }
 
 /// The partitions to return to the brokers that lack more than `percentage` of their preferred leaderships.
-fn imbalanced_partitions(image: &ClusterImage, percentage: i32) -> Vec<TopicPartition> {
+/// Those of topics with leader racks return in any case.
+fn imbalanced_partitions(image: &ClusterImage, percentage: i32, leader_racks: &LeaderRacks) -> Vec<TopicPartition> {
     let mut leaderships: BTreeMap<BrokerId, (i64, Vec<TopicPartition>)> = BTreeMap::new();
     for (partition, image) in image.partitions() {
         let Some(preferred) = image.preferred_leader() else { continue };
@@ -188,6 +192,12 @@ fn imbalanced_partitions(image: &ClusterImage, percentage: i32) -> Vec<TopicPart
         }
     }
     let is_imbalanced = |total: i64, missing: usize| missing as i64 * 100 > total * i64::from(percentage);
-    let imbalanced = leaderships.into_values().filter(|(total, missing)| is_imbalanced(*total, missing.len()));
-    imbalanced.flat_map(|(_, missing)| missing).collect()
+    let mut partitions = vec![];
+    for (total, mut missing) in leaderships.into_values() {
+        if !is_imbalanced(total, missing.len()) {
+            missing.retain(|partition| !leader_racks.of_topic(partition.topic_id).is_empty());
+        }
+        partitions.extend(missing);
+    }
+    partitions
 }

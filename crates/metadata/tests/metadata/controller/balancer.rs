@@ -276,6 +276,19 @@ fn leader_racks_order_all_replicas_that_are_not_pinned() {
 }
 
 #[test]
+fn the_last_leader_returns_to_its_leader_rack_however_small_the_imbalance() {
+    let mut world = world("up 1@a 2@b; create named on=1,2; create plain on=1,2");
+    world.run("config topic:named vltava.leader.racks=a");
+    world.run("down 1");
+    world.run("up 1@a");
+    // Broker 1 lacks less than a tenth of its preferred leaderships.
+    world.run("create many 60x1");
+    replicate(&mut world, 330);
+    let leaders = ["named", "plain"].map(|topic| Vec::from_iter(racks(&world, topic)));
+    assert_eq!(leaders, [["ab a"], ["ab b"]]);
+}
+
+#[test]
 fn neither_a_drain_nor_a_new_broker_takes_a_partition_out_of_its_leader_rack() {
     let mut world = world("config brokers vltava.balancer.leader.racks=a; up 1@a 2@a; create t 12x1; up 3@b");
     set(&mut world, 1, Some(BrokerState::Draining { max_moves: 20 }));
