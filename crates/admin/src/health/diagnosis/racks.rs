@@ -56,8 +56,9 @@ fn quorum(rack: &str, racks: &Racks<'_>, voters: &[Voter]) -> Finding {
     }
     let fix = format!(
         "If the balancer has moved a vote there, it moves the vote on once all voters are healthy and a broker in \
-         another rack can take it. It never moves the voters that you chose: add one in rack {emptiest}, and then remove \
-         one in rack {rack}. On a node with the controller role in rack {emptiest}, with its own properties file:"
+         another rack can take it. It never moves dedicated controllers' votes, or the voters that you chose: add one in \
+         rack {emptiest}, and then remove one in rack {rack}. On a node with the controller role in rack {emptiest}, with \
+         its own properties file:"
     );
     Finding::warning(Check::Quorum, problem, fix).with_command(ADD_VOTER)
 }
