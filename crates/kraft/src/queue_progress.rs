@@ -165,11 +165,12 @@ const fn id_of(partition: &PartitionRecord) -> TopicPartition {
 
 #[cfg(test)]
 mod tests {
-    use vltava_types::{PartitionEpoch, PartitionIndex, TopicId, Uuid};
+    use vltava_types::{PartitionIndex, TopicId, Uuid};
 
     use super::*;
     use crate::internal_logs::records_of;
     use crate::records::Record;
+    use crate::tests::leaderless;
 
     const OFFSETS: u8 = 1;
     const STATES: u8 = 2;
@@ -184,23 +185,8 @@ mod tests {
     fn metadata() -> KafkaMetadata {
         let mut metadata = KafkaMetadata::default();
         for (name, topic) in [(CONSUMER_OFFSETS_TOPIC, OFFSETS), (SHARE_STATE_TOPIC, STATES), ("jobs", JOBS)] {
-            let TopicPartition { topic_id, partition } = id(topic);
-            let partition = PartitionRecord {
-                topic_id,
-                partition,
-                replicas: [1, 2, 3].map(BrokerId).into(),
-                isr: vec![BrokerId(1)],
-                eligible_leader_replicas: vec![BrokerId(2)],
-                last_known_eligible_replicas: vec![],
-                last_known_leader: None,
-                adding_replicas: vec![],
-                removing_replicas: vec![],
-                leader: None,
-                leader_recovering: false,
-                leader_epoch: LeaderEpoch(5),
-                partition_epoch: PartitionEpoch(9),
-            };
-            metadata.apply(Record::Topic(name.to_owned(), topic_id)).unwrap();
+            let partition = leaderless(id(topic), &[1, 2, 3], &[1], &[2]);
+            metadata.apply(Record::Topic(name.to_owned(), partition.topic_id)).unwrap();
             metadata.apply(Record::Partition(Box::new(partition))).unwrap();
         }
         metadata

@@ -1,12 +1,33 @@
 //! Metadata logs that a test cannot make Kafka write. `tests/mirror/test_import.py` reads real ones.
 
 use bytes::Bytes;
+use vltava_metadata::PartitionRecord;
 use vltava_protocol::batch::{BatchBuilder, ControlKind};
-use vltava_types::{BrokerId, LeaderEpoch, Offset, TimestampMs};
+use vltava_types::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, TimestampMs, TopicPartition};
 
 use crate::{Converted, InternalLog, KafkaMetadata, LogEnd, Options, Refusal, Replay, Unsupported};
 
 const LEADER_CHANGE: i16 = 2;
+
+/// In leader epoch 5 and partition epoch 8.
+pub(crate) fn leaderless(id: TopicPartition, replicas: &[i32], isr: &[i32], eligible: &[i32]) -> PartitionRecord {
+    let brokers = |ids: &[i32]| Vec::from_iter(ids.iter().copied().map(BrokerId));
+    PartitionRecord {
+        topic_id: id.topic_id,
+        partition: id.partition,
+        replicas: brokers(replicas),
+        isr: brokers(isr),
+        eligible_leader_replicas: brokers(eligible),
+        last_known_eligible_replicas: vec![],
+        last_known_leader: None,
+        adding_replicas: vec![],
+        removing_replicas: vec![],
+        leader: None,
+        leader_recovering: false,
+        leader_epoch: LeaderEpoch(5),
+        partition_epoch: PartitionEpoch(8),
+    }
+}
 
 fn text(text: &str) -> Vec<u8> {
     [&[text.len() as u8 + 1], text.as_bytes()].concat()

@@ -146,12 +146,18 @@ impl fmt::Display for Goal {
     }
 }
 
+/// Joins the ids for a message.
+#[must_use]
+pub fn node_list(nodes: impl IntoIterator<Item = BrokerId>) -> String {
+    Vec::from_iter(nodes.into_iter().map(|id| id.to_string())).join(", ")
+}
+
 /// Has the nodes on which Kafka is known to have started.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "Kafka has started on nodes {}, so the return is final; nothing was changed. Start Kafka on every node. To come \
      back to Vltava, import the cluster after that; see docs/start/import.md",
-    founder::list(.0.iter().copied())
+    node_list(.0.iter().copied())
 )]
 struct Final(Vec<BrokerId>);
 

@@ -72,7 +72,7 @@ fn preview(config: BrokerConfig, release: Release, output: &Output, console: &mu
         image.partitions().count()
     ))?;
     print(&preview.findings, console)?;
-    let nodes = Vec::from_iter(preview.nodes.iter().map(ToString::to_string)).join(", ");
+    let nodes = returning::node_list(preview.nodes.iter().copied());
     Ok(console.line(format_args!(
         "Nothing was changed. To return, stop all nodes ({nodes}), and run this command on each without --dry-run."
     ))?)

@@ -7,7 +7,7 @@ use vltava_metadata::ElectionState;
 use vltava_metadata::controller::{Controller, ControllerConfig};
 use vltava_metadata::quotas::{EntityName, IpQuota, QuotaEntity, QuotaKey, QuotaValue};
 use vltava_metadata::scram::{ScramCredential, ScramMechanism};
-use vltava_metadata::{BrokerRegistration, ClusterImage, Endpoint, MetadataRecord, PartitionRecord};
+use vltava_metadata::{BrokerRegistration, ClusterImage, Endpoint, MetadataRecord};
 use vltava_replication::{EpochCache, EpochEntry};
 use vltava_types::{
     BrokerEpoch, BrokerId, DirectoryId, IncarnationId, LeaderEpoch, MetadataOffset, Offset, PartitionEpoch,
@@ -15,6 +15,7 @@ use vltava_types::{
 };
 
 use super::{Findings, Log, Node, Release, Stopped, metadata_end};
+use crate::tests::leaderless;
 use crate::{Options, Replay};
 
 const ORDERS: TopicPartition = TopicPartition { topic_id: TopicId(Uuid([7; 16])), partition: PartitionIndex(0) };
@@ -57,21 +58,7 @@ impl Cluster {
             );
         }
         image.replay(&MetadataRecord::Topic { topic_id: ORDERS.topic_id, name: "orders".to_owned() });
-        image.replay(&MetadataRecord::Partition(PartitionRecord {
-            topic_id: ORDERS.topic_id,
-            partition: ORDERS.partition,
-            replicas: [3, 2, 1].map(BrokerId).into(),
-            isr: vec![],
-            eligible_leader_replicas: [1, 2].map(BrokerId).into(),
-            last_known_eligible_replicas: vec![],
-            last_known_leader: None,
-            adding_replicas: vec![],
-            removing_replicas: vec![],
-            leader: None,
-            leader_recovering: false,
-            leader_epoch: LeaderEpoch(5),
-            partition_epoch: PartitionEpoch(8),
-        }));
+        image.replay(&MetadataRecord::Partition(leaderless(ORDERS, &[3, 2, 1], &[], &[1, 2])));
         Self { image, nodes, release: Release::V4_4 }
     }
 

@@ -16,7 +16,7 @@ use vltava_peer::import::{Answer, MAX_MESSAGE_BYTES, Question};
 use vltava_quorum::recovery::SurvivingLog;
 use vltava_types::{BrokerId, PartitionIndex, TopicId};
 
-use super::{Goal, nodes_of, wire};
+use super::{Goal, node_list, nodes_of, wire};
 use crate::exchange::{Exchange, INTERVAL, LOG_INTERVAL};
 
 /// A node that has not taken the outcome by then has ended.
@@ -46,7 +46,7 @@ impl Founder<'_> {
     fn explain(&self, wait: &Wait) -> String {
         let reports = self.exchange.reports();
         let silent = nodes_of(self.metadata).into_iter().filter(|id| !reports.contains_key(id));
-        match (wait, list(silent)) {
+        match (wait, node_list(silent)) {
             (Wait::OtherCluster(id), _) => {
                 format!("node {id} has another cluster's data, or runs another command; stop it")
             }
@@ -153,7 +153,7 @@ impl Founder<'_> {
                 Err(_) => info!(
                     "{} waits for nodes {}. If the command has ended on one, run it there again",
                     self.goal,
-                    list(questions.unanswered_by())
+                    node_list(questions.unanswered_by())
                 ),
             }
         };
@@ -166,8 +166,4 @@ impl Founder<'_> {
         }
         Ok(by_node)
     }
-}
-
-pub(super) fn list(nodes: impl IntoIterator<Item = BrokerId>) -> String {
-    Vec::from_iter(nodes.into_iter().map(|id| id.to_string())).join(", ")
 }

@@ -39,14 +39,20 @@ pub(super) struct Participant {
 struct State {
     directories: Directories,
     /// From a description until the conversion.
-    described: Option<OffsetsLogs>,
+    described: Option<Logs>,
     findings: Findings,
     /// By question. A step must not run again, because a late description would undo the conversion.
     answers: BTreeMap<u64, Answer>,
 }
 
-/// The logs of `__consumer_offsets`.
-type OffsetsLogs = BTreeMap<TopicPartition, ReturningLog>;
+/// What a description has found. The directories are locked, so it holds until the conversion.
+#[derive(Default)]
+pub(super) struct Logs {
+    /// Those of `__consumer_offsets`.
+    offsets: BTreeMap<TopicPartition, ReturningLog>,
+    /// One entry for each of [`Directories::all`].
+    others: Vec<Vec<ReturningLog>>,
+}
 
 impl Participant {
     pub fn new(
@@ -131,14 +137,14 @@ impl Participant {
     fn convert(
         &self,
         directories: &mut Directories,
-        logs: &OffsetsLogs,
+        logs: &Logs,
         conversion: &Conversion,
         release: Release,
     ) -> anyhow::Result<()> {
         info!("converting this node's directories");
         let appends = conversion.appends.iter().map(wire::read_append).collect::<anyhow::Result<Vec<_>>>()?;
         let mut files = vec![];
-        for directory in directories.all() {
+        for (directory, other_logs) in directories.all().iter().zip(&logs.others) {
             let identity = identity(directory)?;
             let mut of_directory = KafkaFiles::new(&identity);
             of_directory.copy_checkpoints(directory.path())?;
@@ -151,11 +157,11 @@ impl Participant {
             for append in appends.iter().filter(|append| append.directory_id == identity.directory_id) {
                 add_append(&mut of_directory, logs, append)?;
                 if append.is_log_start {
-                    restated.extend(logs.get(&append.partition).map(|log| (log, &append.batches)));
+                    restated.extend(logs.offsets.get(&append.partition).map(|log| (log, &append.batches)));
                 }
             }
             of_directory.skip_records(directory.path(), &restated)?;
-            for log in directory.examine()?.logs.iter().filter(|log| log.partition.topic != CONSUMER_OFFSETS_TOPIC) {
+            for log in other_logs {
                 of_directory.keep_last_batches(log)?;
             }
             files.push(of_directory);
@@ -174,8 +180,8 @@ impl Participant {
     }
 }
 
-fn add_append(files: &mut KafkaFiles, logs: &OffsetsLogs, append: &Append) -> anyhow::Result<()> {
-    let log = logs.get(&append.partition);
+fn add_append(files: &mut KafkaFiles, logs: &Logs, append: &Append) -> anyhow::Result<()> {
+    let log = logs.offsets.get(&append.partition);
     ensure!(append.base_offset == log.map_or(Offset(0), |log| log.end_offset), "the plan is for other logs");
     match log {
         Some(log) => files.append(log, append.leader_epoch, append.batches.clone()),
@@ -195,10 +201,10 @@ pub(super) fn describe(
     security: &Security,
     restated: &[i32],
     findings: &mut Findings,
-) -> anyhow::Result<(Node, OffsetsLogs)> {
+) -> anyhow::Result<(Node, Logs)> {
     let config = directories.config();
     let mut node = Node { metadata_end: metadata_end(&metadata.image), ..Node::default() };
-    let (mut offsets_logs, mut clean_epochs) = (OffsetsLogs::new(), vec![]);
+    let (mut logs, mut clean_epochs) = (Logs::default(), vec![]);
     for directory in directories.all() {
         let (contents, directory_id) = (directory.examine()?, identity(directory)?.directory_id);
         contents.refusals.iter().for_each(|refusal| findings.refuse(refusal));
@@ -213,6 +219,7 @@ pub(super) fn describe(
             node.directory_ids.push(directory_id);
             clean_epochs.push(contents.clean_epoch);
         }
+        let mut other_logs = vec![];
         for log in contents.logs {
             let id = TopicPartition { topic_id: log.topic_id, partition: log.partition.partition };
             let mut described = describe_log(&log, directory_id, restated)?;
@@ -220,9 +227,12 @@ pub(super) fn describe(
             described.is_doubtful |= node.logs.contains_key(&id);
             node.logs.insert(id, described);
             if log.partition.topic == CONSUMER_OFFSETS_TOPIC {
-                offsets_logs.insert(id, log);
+                logs.offsets.insert(id, log);
+            } else {
+                other_logs.push(log);
             }
         }
+        logs.others.push(other_logs);
     }
     clean_epochs.dedup();
     node.clean_epoch = if let [epoch] = clean_epochs[..] { epoch } else { None };
@@ -231,7 +241,7 @@ pub(super) fn describe(
     let cluster =
         settings::Cluster { image: &metadata.image, release, voters: &metadata.voters, nodes: &nodes, secret: "" };
     introduction::properties(config, &cluster, findings)?;
-    Ok((node, offsets_logs))
+    Ok((node, logs))
 }
 
 fn describe_log(log: &ReturningLog, directory_id: DirectoryId, restated: &[i32]) -> anyhow::Result<Log> {
