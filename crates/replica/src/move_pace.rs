@@ -16,6 +16,8 @@ pub(crate) const PERIOD: Duration = Duration::from_secs(1);
 /// In bytes per second, on top of what producers write to the moving partitions.
 const MIN_RATE: f64 = (512 << 10) as f64;
 const MAX_RATE: f64 = (1u64 << 30) as f64;
+/// Hiccups that recur about as fast as the rate doubles would keep it where it is. Up to this rate, a trial looks for them.
+const CRAWL_RATE: f64 = 4.0 * MIN_RATE;
 
 /// The factor by which the rate grows in a period with produce requests.
 const GROWTH: f64 = 1.1;
@@ -180,11 +182,11 @@ impl Pace {
     fn slow_down(&mut self) {
         // If slow requests return at less than half the rate, only the lowest rate can show whether moves cause them.
         let is_in_doubt = self.slow_at_rate.is_none() && self.rate < self.troubled_rate / 2.0;
-        // Moves start near the lowest rate, so reaching it in one step may be due to a single hiccup.
+        // Moves start near the lowest rate, so a first slowdown may be due to a single hiccup.
         let is_repeated = self.troubled_rate > 0.0;
         self.troubled_rate = self.troubled_rate.max(self.rate);
         self.rate /= 2.0;
-        if is_in_doubt || (is_repeated && self.rate <= MIN_RATE) {
+        if is_in_doubt || (is_repeated && self.rate <= CRAWL_RATE) {
             (self.rate, self.trial_periods) = (MIN_RATE, TRIAL_PERIODS);
         }
     }
@@ -348,6 +350,16 @@ mod tests {
             run(&mut pace, 3, true, |_| 5);
             let rates = with_hiccups(&mut pace, 600, true, (interval, 1), u64::MAX);
             assert!(rates[500..].iter().all(|rate| *rate > 100 * MIB), "{interval}: {rates:?}");
+        }
+    }
+
+    #[test]
+    fn hiccups_that_recur_as_the_rate_doubles_do_not_keep_it_low() {
+        for interval in 27..=64 {
+            let mut pace = quiet();
+            run(&mut pace, 3, true, |_| 5);
+            let rates = with_hiccups(&mut pace, 900, true, (interval, 1), u64::MAX);
+            assert!(rates[600..].iter().all(|rate| *rate > 10 * MIB), "{interval}: {rates:?}");
         }
     }
 
