@@ -305,7 +305,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use proptest::prelude::*;
-    use vltava_types::{BrokerEpoch, DirectoryId, TopicId};
+    use vltava_types::{BrokerEpoch, DirectoryId, PartitionIndex, TopicId};
 
     use super::*;
     use crate::codec::sample_request;
@@ -328,17 +328,22 @@ mod tests {
 
     /// Brokers 0 and 1, the ids that random requests are most likely to name, and one topic with a similarly likely id.
     pub(super) fn small_cluster(controller: &mut Controller) -> ClusterImage {
+        cluster_in_racks(controller, &[None, None])
+    }
+
+    /// One broker for each of `racks`, numbered from 0, and the topic `a`.
+    fn cluster_in_racks(controller: &mut Controller, racks: &[Option<&str>]) -> ClusterImage {
         let mut image = ClusterImage::default();
         image.replay_all(&controller.form_cluster(&image, "cluster"));
         let endpoint = Endpoint { host: "localhost".to_owned(), port: 1, security_protocol: "PLAINTEXT".to_owned() };
-        for id in [0, 1] {
+        for (id, rack) in (0..).zip(racks) {
             let register = ControllerRequest::RegisterBroker(RegisterBroker {
                 broker_id: BrokerId(id),
                 cluster_id: String::new(),
                 incarnation_id: IncarnationId::ZERO,
                 listeners: BTreeMap::new(),
                 peer: endpoint.clone(),
-                rack: None,
+                rack: rack.map(str::to_owned),
                 log_dirs: vec![DirectoryId::ZERO],
                 is_broker: true,
                 previous_broker_epoch: BrokerEpoch::NONE,
@@ -361,6 +366,40 @@ mod tests {
         image.replay_all(&controller.handle(&image, &create, 0).records);
         assert_eq!(image.partitions().count(), 2, "the cluster is up");
         image
+    }
+
+    #[test]
+    fn new_partitions_are_ordered_by_the_leader_racks_unless_assigned_manually() {
+        let check = |topic_racks: Option<&str>, manual: Option<[i32; 3]>, expected: [i32; 3]| {
+            let balancer_properties = [("vltava.balancer.leader.racks".to_owned(), "c,b".to_owned())].into();
+            let mut controller = Controller::new(ControllerConfig { balancer_properties, ..Default::default() });
+            let mut image = cluster_in_racks(&mut controller, &[Some("a"), Some("b"), Some("c")]);
+            let manual = manual.map(|ids| vec![ids.map(BrokerId).to_vec(); 3]);
+            let configs = topic_racks.map(|racks| ("vltava.leader.racks".to_owned(), racks.to_owned()));
+            let topic = CreateTopic {
+                name: "t".to_owned(),
+                topic_id: TopicId(vltava_types::Uuid([2; 16])),
+                partition_count: if manual.is_some() { -1 } else { 3 },
+                replication_factor: if manual.is_some() { -1 } else { 3 },
+                assignments: (0..).map(PartitionIndex).zip(manual.clone().unwrap_or_default()).collect(),
+                configs: configs.into_iter().collect(),
+                clamp_replication_factor: false,
+            };
+            let create = CreateTopics { topics: vec![topic], validate_only: false };
+            image.replay_all(&controller.create_topics(&image, &create).records);
+            let add = CreatePartitionsTopic { name: "t".to_owned(), count: 6, assignments: manual };
+            image.replay_all(&controller.create_partitions(&image, &[add], false).records);
+
+            let partitions = &image.topic_by_name("t").expect("the topic was created").partitions;
+            assert_eq!(partitions.len(), 6);
+            for partition in partitions {
+                assert_eq!(partition.replicas[..], expected.map(BrokerId));
+                assert_eq!(partition.leader, Some(BrokerId(expected[0])));
+            }
+        };
+        check(None, None, [2, 1, 0]);
+        check(Some("west,b,a"), None, [1, 0, 2]);
+        check(Some("c"), Some([0, 1, 2]), [0, 1, 2]);
     }
 
     #[test]

@@ -16,11 +16,12 @@ def test_the_named_racks_lead_in_order_and_an_unknown_one_is_reported(make_clust
     def leaders(topic):
         return {partition["leader"] for partition in cluster.topic(topic).values()}
 
-    wait_for("the named racks to lead", lambda: (leaders("common"), leaders("own")) == ({3}, {1}))
-    wait_for("the order", lambda: list(assignment(cluster, "common").values()) == [[3, 2, 1]] * 3)
+    assert (leaders("common"), leaders("own")) == ({3}, {1})
+    assert list(assignment(cluster, "common").values()) == [[3, 2, 1]] * 3
     assert "all brokers" in alter_broker_config(cluster, 1, "vltava.balancer.leader.racks", "a")[1]
 
-    command(cluster.broker(1), "configs", "set", "topic", "own", "vltava.leader.racks=west,a")
+    command(cluster.broker(1), "configs", "set", "topic", "own", "vltava.leader.racks=west,b")
+    wait_for("the balancer to reorder the replicas", lambda: leaders("own") == {2})
     unknown = 'no broker has the rack "west", which is named in vltava.leader.racks of topic own'
     wait_for("the obstacle", lambda: any(unknown in obstacle["text"] for obstacle in status(cluster)["obstacles"]))
     assert unknown in " ".join(run_vltava("doctor", "-b", cluster.bootstrap, code=None).stdout.split())

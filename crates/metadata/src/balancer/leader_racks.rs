@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vltava_types::TopicId;
+use vltava_types::{BrokerId, TopicId};
 
+use super::planner::rack_rank;
 use super::{Mode, Obstacle, Reason};
 use crate::configs::{Configs, split_list};
-use crate::image::ClusterImage;
+use crate::image::{ClusterImage, ConfigImage};
 use crate::record::ConfigResource;
 
 const CLUSTER_CONFIG: &str = "vltava.balancer.leader.racks";
@@ -25,13 +26,20 @@ pub(crate) struct LeaderRacks {
 
 impl LeaderRacks {
     pub fn read(configs: &Configs<'_>) -> Self {
-        let parse = |text: &str| Vec::from_iter(split_list(text).into_iter().filter(|rack| !rack.is_empty()));
         let of_topics = configs.image.configs.iter().filter_map(|(resource, values)| {
             let ConfigResource::Topic(topic_id) = resource else { return None };
             Some((*topic_id, parse(values.get(TOPIC_CONFIG)?)))
         });
-        let of_cluster = parse(&configs.broker_value(CLUSTER_CONFIG).value.unwrap_or_default());
-        Self { of_cluster, of_topics: of_topics.collect() }
+        Self { of_cluster: of_cluster(configs), of_topics: of_topics.collect() }
+    }
+
+    /// Orders the replicas of one topic's new partitions as the balancer would. The image need not have the topic yet.
+    pub fn order(configs: &Configs<'_>, topic_configs: &ConfigImage, assignments: &mut [Vec<BrokerId>]) {
+        let racks = topic_configs.get(TOPIC_CONFIG).map_or_else(|| of_cluster(configs), |text| parse(text));
+        let rack_of = |id: BrokerId| configs.image.broker(id).and_then(|broker| broker.rack.as_deref());
+        for replicas in assignments {
+            replicas.sort_by_key(|id| rack_rank(&racks, rack_of(*id)));
+        }
     }
 
     pub fn of_topic(&self, topic_id: TopicId) -> &[String] {
@@ -74,9 +82,18 @@ impl LeaderRacks {
             obstacles.push(Obstacle::general(Reason::Leaders, text, true));
         }
         if is_any_named && mode == Mode::Off {
-            let text = "while vltava.balancer.mode is off, only `vltava brokers rebalance` applies the leader racks";
+            let text = "while vltava.balancer.mode is off, only `vltava brokers rebalance` applies the leader racks \
+                        to existing partitions";
             obstacles.push(Obstacle::general(Reason::Leaders, text.to_owned(), false));
         }
         obstacles
     }
+}
+
+fn of_cluster(configs: &Configs<'_>) -> Vec<String> {
+    parse(&configs.broker_value(CLUSTER_CONFIG).value.unwrap_or_default())
+}
+
+fn parse(text: &str) -> Vec<String> {
+    split_list(text).into_iter().filter(|rack| !rack.is_empty()).collect()
 }

@@ -199,11 +199,16 @@ fn rank(layout: &Layout<'_>) -> impl Ord + use<> {
     (unplaced(true), unplaced(false), overflow, unevenness, layout.copied_bytes())
 }
 
+/// The place of a rack among `leader_racks`. All other racks share [`UNNAMED_RACK`].
+pub(super) fn rack_rank(leader_racks: &[String], rack: Option<&str>) -> usize {
+    leader_racks.iter().position(|named| Some(named.as_str()) == rack).unwrap_or(UNNAMED_RACK)
+}
+
 impl Cluster {
-    /// The place of a broker's rack among a partition's leader racks. All other racks share [`UNNAMED_RACK`].
+    /// The place of a broker's rack among a partition's leader racks.
     pub(super) fn leader_rank(&self, partition: usize, broker: usize) -> usize {
-        let mut racks = self.leader_racks.get(&self.partitions[partition].topic).into_iter().flatten();
-        racks.position(|rack| Some(rack) == self.brokers[broker].rack.as_ref()).unwrap_or(UNNAMED_RACK)
+        let racks = self.leader_racks.get(&self.partitions[partition].topic);
+        racks.map_or(UNNAMED_RACK, |racks| rack_rank(racks, self.brokers[broker].rack.as_deref()))
     }
 
     /// Why a replica must move to another broker, if it must.

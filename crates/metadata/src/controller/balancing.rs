@@ -256,7 +256,7 @@ impl ControllerConfig {
         LeaderRacks::read(&self.balancer_configs(image))
     }
 
-    fn balancer_configs<'a>(&'a self, image: &'a ClusterImage) -> Configs<'a> {
+    pub(super) fn balancer_configs<'a>(&'a self, image: &'a ClusterImage) -> Configs<'a> {
         Configs { image, broker_id: BrokerId::NONE, properties: &self.balancer_properties }
     }
 }

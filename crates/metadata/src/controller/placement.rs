@@ -3,7 +3,7 @@
 //! Placement follows the balancer's priorities: it spreads each partition's replicas over the racks, avoids full disks, and
 //! evens out the topic's leaders and replicas, and then all replicas. Brokers that are down, draining or in maintenance are
 //! chosen last, and cordoned ones never. A shuffle breaks ties, so that topics do not all start at the same broker. Its seed
-//! is the topic id, which keeps placement deterministic.
+//! is the topic id, which keeps placement deterministic. Leader racks only order the chosen replicas.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +11,15 @@ use vltava_types::{BrokerId, ErrorCode, TopicId};
 
 use super::ControllerError;
 use super::draft::{Draft, error};
+use crate::balancer::LeaderRacks;
+use crate::image::ConfigImage;
 use crate::random::Random;
 
 /// Chooses replicas for `count` partitions, in order of preference.
 pub(super) fn place(
     draft: &Draft<'_>,
     topic_id: TopicId,
+    topic_configs: &ConfigImage,
     count: usize,
     replication_factor: i16,
 ) -> Result<Vec<Vec<BrokerId>>, ControllerError> {
@@ -52,6 +55,7 @@ pub(super) fn place(
         }
         placed.push(place_one(&mut brokers, partition % round, replicas));
     }
+    LeaderRacks::order(&draft.config.balancer_configs(&draft.image), topic_configs, &mut placed);
     Ok(placed)
 }
 

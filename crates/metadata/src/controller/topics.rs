@@ -104,7 +104,7 @@ pub(super) fn create_topic_in_epoch(
     let assignments = if request.assignments.is_empty() {
         let (count, replication_factor) = check_counts(draft, request)?;
         spend(budget, count)?;
-        place(draft, request.topic_id, count, replication_factor)?
+        place(draft, request.topic_id, &request.configs, count, replication_factor)?
     } else {
         let assignments = check_assignments(draft, request)?;
         spend(budget, assignments.len())?;
@@ -295,7 +295,8 @@ pub(super) fn add_partitions(
         }
         None => {
             spend(budget, added)?;
-            place(draft, topic_id, added, i16::try_from(replication_factor).unwrap_or(i16::MAX))?
+            let configs = draft.image.configs.get(&ConfigResource::Topic(topic_id)).cloned().unwrap_or_default();
+            place(draft, topic_id, &configs, added, i16::try_from(replication_factor).unwrap_or(i16::MAX))?
         }
     };
     for partition in assign(draft, topic_id, current, &assignments)? {
