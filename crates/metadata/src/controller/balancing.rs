@@ -252,11 +252,11 @@ impl ControllerConfig {
         Settings::read(&self.balancer_configs(image))
     }
 
-    fn leader_racks(&self, image: &ClusterImage) -> LeaderRacks {
+    pub(super) fn leader_racks(&self, image: &ClusterImage) -> LeaderRacks {
         LeaderRacks::read(&self.balancer_configs(image))
     }
 
-    fn balancer_configs<'a>(&'a self, image: &'a ClusterImage) -> Configs<'a> {
+    pub(super) fn balancer_configs<'a>(&'a self, image: &'a ClusterImage) -> Configs<'a> {
         Configs { image, broker_id: BrokerId::NONE, properties: &self.balancer_properties }
     }
 }
