@@ -9,6 +9,7 @@ pub mod balancer;
 pub mod clients;
 pub mod elections;
 pub mod events;
+pub mod history;
 pub mod inventory;
 pub mod mirrors;
 pub mod rebalances;

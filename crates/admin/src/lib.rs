@@ -19,11 +19,13 @@ pub mod clients;
 #[cfg(feature = "tools")]
 pub mod elections;
 pub mod events;
+pub mod every_node;
 pub mod failures;
 #[cfg(feature = "tools")]
 pub mod groups;
 #[cfg(feature = "tools")]
 pub mod health;
+pub mod history;
 #[cfg(feature = "tools")]
 pub mod lag;
 pub mod lookup;

@@ -10,6 +10,7 @@ mod backup_host;
 mod compat;
 mod fetch;
 pub mod groups;
+pub mod history;
 pub mod lifecycle;
 pub mod loggers;
 pub mod metrics;

@@ -24,6 +24,7 @@ use vltava_types::event::{Category, Event, EventKind};
 
 use crate::build;
 use file::EventFile;
+pub(crate) use file::check_free_space;
 use history::History;
 
 const NODE_STARTED: EventKind = EventKind::info("node-started", Category::Cluster);

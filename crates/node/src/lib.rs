@@ -14,6 +14,8 @@ pub mod events;
 #[cfg(feature = "import")]
 mod exchange;
 mod feature_levels;
+mod histograms;
+mod history;
 mod idle;
 #[cfg(feature = "import")]
 pub mod import;
@@ -65,6 +67,7 @@ use vltava_storage::{LoadProgress, LogDir};
 use vltava_types::{BrokerId, IncarnationId};
 
 use directories::Directories;
+use history::History;
 use kafka_originals::KafkaOriginals;
 use late_broker::LateBroker;
 use late_replicas::LateReplicas;
@@ -97,6 +100,7 @@ pub struct Node {
     initial_users: JoinHandle<()>,
     /// Tasks that only observe the node.
     monitors: Vec<JoinHandle<()>>,
+    history: Arc<History>,
     kafka_names: Option<Arc<KafkaNames>>,
     kafka_originals: KafkaOriginals,
     /// See [`Reporter::observe`].
@@ -153,8 +157,10 @@ impl Node {
         let incarnation_id = IncarnationId::from_random(random::bytes());
         let directories = Directories::open(Arc::clone(&config), progress).await?;
         events::load(config.metadata_log_dir.clone()).await;
+        let history = History::load(config.metadata_log_dir.clone()).await;
+        let paths = Vec::from_iter(config.log_dirs.iter().chain([&config.metadata_log_dir]).cloned());
         let mut decisions = controller::Controller::new(controller_config(&config, incarnation_id));
-        if config.log_dirs.iter().chain([&config.metadata_log_dir]).any(|path| preflight::ignores_case(path)) {
+        if paths.iter().any(|path| preflight::ignores_case(path)) {
             decisions = decisions.with_case_insensitive_names();
         }
         let member = quorum_config(&config, incarnation_id);
@@ -173,7 +179,8 @@ impl Node {
         let routes = transactions::add_routes(routes, Arc::clone(&late_broker));
         let routes = shares::add_routes(routes, Arc::clone(&late_broker).shares_handler());
         let routes = vltava_peer::backup::add_routes(routes, Arc::clone(&late_broker).backup_handler());
-        let reporter = Reporter::new(incarnation_id);
+        let routes = vltava_peer::readers::add_routes(routes, Arc::clone(&late_broker).readers_handler());
+        let reporter = Reporter::new(incarnation_id, Arc::clone(&history));
         let routes = reports::add_routes(routes, reporter.clone());
         let data_plane = Arc::new(server::serve(Plane::Data, routes));
         let acceptor = Acceptor::new(quorum.control_plane(), Some(data_plane))
@@ -197,6 +204,7 @@ impl Node {
             quorum,
             quorum_contact,
             monitors: vec![task::spawn(checks)],
+            history: Arc::clone(&history),
             kafka_names: KafkaNames::start(config.values()).map(Arc::new),
             kafka_originals: KafkaOriginals::default(),
             listeners,
@@ -230,7 +238,10 @@ impl Node {
         } else {
             node.monitors.push(task::spawn(spare_controller::offer(node.quorum.clone(), node.node_id)));
         }
-        node._reported_view = Some(reporter.observe(node.view()));
+        let view = reporter.observe(node.view());
+        node.monitors.push(task::spawn(Arc::clone(&history).sample_periodically(Arc::downgrade(&view), paths)));
+        node.monitors.push(task::spawn(history.save_periodically()));
+        node._reported_view = Some(view);
         Ok(node)
     }
 
@@ -347,6 +358,7 @@ impl Node {
         self.feature_levels.abort();
         self.initial_users.abort();
         self.quorum.shutdown().await;
+        self.history.save_at_stop().await;
         self.listeners.tasks.iter().for_each(JoinHandle::abort);
         anyhow::ensure!(failed_disks(&self.broker) == failed_before, "a log directory failed during the shutdown");
         let was_full = self.broker.is_some_and(|broker| broker.replicas.was_full_at_shutdown());

@@ -116,16 +116,30 @@ impl Collector for Scrape {
     }
 }
 
-/// The memory, CPU time and open files of this process, from Linux's `/proc`.
+/// What this process uses, from Linux's `/proc`.
+pub(crate) struct ProcessUsage {
+    resident_bytes: u64,
+    pub cpu_seconds: f64,
+}
+
+impl ProcessUsage {
+    pub fn read() -> Option<Self> {
+        let stat = fs::read_to_string("/proc/self/stat").ok()?;
+        // The command name, in parentheses, may contain spaces, so fields are counted from its end (proc(5)).
+        let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
+        let field = |number: usize| fields.get(number - 3).and_then(|it| it.parse::<u64>().ok()).unwrap_or_default();
+        Some(Self {
+            resident_bytes: field(24) * rustix::param::page_size() as u64,
+            cpu_seconds: (field(14) + field(15)) as f64 / rustix::param::clock_ticks_per_second() as f64,
+        })
+    }
+}
+
+/// The memory, CPU time and open files of this process.
 fn process(out: &mut Out<'_, '_>) -> fmt::Result {
-    let Ok(stat) = fs::read_to_string("/proc/self/stat") else { return Ok(()) };
-    // The command name, in parentheses, may contain spaces, so fields are counted from its end (proc(5)).
-    let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
-    let field = |number: usize| fields.get(number - 3).and_then(|field| field.parse::<u64>().ok()).unwrap_or_default();
-    let ticks_per_second = rustix::param::clock_ticks_per_second() as f64;
-    let resident_bytes = field(24) * rustix::param::page_size() as u64;
-    out.gauge("process_resident_memory_bytes", "Resident memory", resident_bytes)?;
-    out.counter("process_cpu_seconds", "User and system CPU time", (field(14) + field(15)) as f64 / ticks_per_second)?;
+    let Some(usage) = ProcessUsage::read() else { return Ok(()) };
+    out.gauge("process_resident_memory_bytes", "Resident memory", usage.resident_bytes)?;
+    out.counter("process_cpu_seconds", "User and system CPU time", usage.cpu_seconds)?;
     let open_files = fs::read_dir("/proc/self/fd").map_or(0, Iterator::count);
     out.gauge("process_open_fds", "Open files and sockets", open_files as u64)
 }

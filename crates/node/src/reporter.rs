@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use tokio::time::Instant;
+use vltava_admin_messages::history::Subject;
 use vltava_admin_messages::remedies::Outage;
 use vltava_admin_messages::reports::{Certificate, IgnoredConfig, MAX_PARTITIONS, Problem, Report};
 use vltava_admin_messages::rpc::{Failure, to_json};
@@ -12,24 +13,26 @@ use vltava_host::clock;
 use vltava_host::schedule::JobStatus;
 use vltava_metadata::controller::ElectionWait;
 use vltava_metadata::{ClusterImage, ConfigResource};
-use vltava_peer::reports::ReportsHandler;
+use vltava_peer::reports::{Name, ReportsHandler};
 use vltava_security::tls::StoreKind;
 use vltava_storage::PartitionName;
 use vltava_types::{BrokerId, IncarnationId, TopicPartition};
 
+use super::history::History;
 use super::logged_errors::{self, Conditions, ReplicaState};
 use super::stuck_replicas;
 use super::view::NodeView;
 
 pub(super) struct Reporter {
     incarnation_id: IncarnationId,
+    history: Arc<History>,
     /// Weak, because the view holds the broker, which holds the reporter.
     view: OnceLock<Weak<NodeView>>,
 }
 
 impl Reporter {
-    pub fn new(incarnation_id: IncarnationId) -> Arc<Self> {
-        Arc::new(Self { incarnation_id, view: OnceLock::new() })
+    pub fn new(incarnation_id: IncarnationId, history: Arc<History>) -> Arc<Self> {
+        Arc::new(Self { incarnation_id, history, view: OnceLock::new() })
     }
 
     /// Reports on the node until the result is dropped.
@@ -39,7 +42,7 @@ impl Reporter {
         view
     }
 
-    fn describe(&self, view: &NodeView) -> Report {
+    fn describe(&self, view: &NodeView, may_describe: &dyn Fn(Name<'_>) -> bool) -> Report {
         let image = view.quorum.images().borrow().clone();
         let replicas = view.broker.as_ref().map(|running| &*running.broker.replicas);
         let mut problems = replicas.map(broker_problems).unwrap_or_default();
@@ -51,6 +54,13 @@ impl Reporter {
         }
         problems.extend(view.security.problems());
         problems.extend(errors(view, &image));
+        let is_visible = |subject: &Subject| {
+            let names = [subject.topic.as_deref().map(Name::Topic), subject.group.as_deref().map(Name::Group)];
+            names.into_iter().flatten().all(may_describe)
+        };
+        problems.extend(self.history.problems(true, is_visible));
+        let mut client_notes = self.history.problems(false, is_visible);
+        client_notes.extend(view.broker.iter().flat_map(|running| running.broker.counters().client_notes()));
         let waits = view.quorum.election_waits();
         let outages = replicas.map(|replicas| outages(&image, view.node_id, replicas)).unwrap_or_default();
         if waits.len() >= ElectionWait::MAX_LISTED || outages.iter().any(|it| it.partitions.len() >= MAX_PARTITIONS) {
@@ -67,7 +77,7 @@ impl Reporter {
             now_ms: clock::now().value(),
             unready: view.health().problem,
             problems,
-            client_notes: view.broker.iter().flat_map(|running| running.broker.counters().client_notes()).collect(),
+            client_notes,
             certificates: certificates(view),
             setup: Some(super::setup::describe(view)),
             ignored_configs: ignored_configs(view, &image),
@@ -79,13 +89,22 @@ impl Reporter {
 }
 
 impl ReportsHandler for Reporter {
+    /// A broker that relays a report does not filter it.
     fn report(&self) -> Bytes {
-        let report = self.view.get().and_then(Weak::upgrade).map(|view| self.describe(&view));
+        self.report_for(&|_| false)
+    }
+
+    fn report_for(&self, may_describe: &dyn Fn(Name<'_>) -> bool) -> Bytes {
+        let report = self.view.get().and_then(Weak::upgrade).map(|view| self.describe(&view, may_describe));
         to_json(&report.ok_or_else(|| Failure::retriable("the node is starting or stopping")))
     }
 
     fn events(&self, request: &[u8]) -> Option<Bytes> {
         super::events::read(request)
+    }
+
+    fn history(&self, request: &[u8]) -> Option<Bytes> {
+        Some(self.history.read(request))
     }
 }
 

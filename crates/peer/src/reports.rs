@@ -1,5 +1,5 @@
-//! Reads what a node reports about its own health, and its events. The calls are rare, so each opens its own data
-//! connection.
+//! Reads what a node reports about its own health, its events and its history. The calls are rare, so each opens its
+//! own data connection.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,9 +21,44 @@ pub trait ReportsHandler: Send + Sync + 'static {
     /// This node's encoded report. Does not block.
     fn report(&self) -> Bytes;
 
+    /// As [`Self::report`], with the findings about the topics and groups that a user may describe.
+    fn report_for(&self, _may_describe: &dyn Fn(Name<'_>) -> bool) -> Bytes {
+        self.report()
+    }
+
     /// Answers an encoded request for this node's events, unless it records none. It may compute for milliseconds.
     fn events(&self, _request: &[u8]) -> Option<Bytes> {
         None
+    }
+
+    /// As [`Self::events`], for its history.
+    fn history(&self, _request: &[u8]) -> Option<Bytes> {
+        None
+    }
+}
+
+/// What a finding may name.
+#[derive(Clone, Copy, Debug)]
+pub enum Name<'a> {
+    Topic(&'a str),
+    Group(&'a str),
+}
+
+/// What a node remembers.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum Memory {
+    Events,
+    History,
+}
+
+impl Memory {
+    /// Asks this node.
+    pub fn ask(self, handler: &dyn ReportsHandler, request: &[u8]) -> Option<Bytes> {
+        match self {
+            Self::Events => handler.events(request),
+            Self::History => handler.history(request),
+        }
     }
 }
 
@@ -42,8 +77,23 @@ pub async fn read(to: &impl Destination, deadline: Duration) -> Result<Option<By
 
 /// `None` for a release without events.
 pub async fn read_events(to: &impl Destination, json: Bytes, deadline: Duration) -> Result<Option<Bytes>, CallError> {
+    recall(to, Memory::Events, json, deadline).await
+}
+
+/// Asks another node. `None` for a release without that memory.
+pub async fn recall(
+    to: &impl Destination,
+    memory: Memory,
+    json: Bytes,
+    deadline: Duration,
+) -> Result<Option<Bytes>, CallError> {
     let mut client = client(to);
-    let call = |request| async move { if_implemented(client.read_events(request).await) };
+    let call = |request| async move {
+        if_implemented(match memory {
+            Memory::Events => client.read_events(request).await,
+            Memory::History => client.read_history(request).await,
+        })
+    };
     let response = unary(deadline, ReadEventsRequest { json }, call).await?;
     Ok(response.map(|response| response.json))
 }
@@ -61,9 +111,19 @@ impl Reports for Service {
     }
 
     async fn read_events(&self, request: Request<ReadEventsRequest>) -> Result<Response<ReadResponse>, Status> {
+        self.recall(Memory::Events, request.into_inner().json).await
+    }
+
+    async fn read_history(&self, request: Request<ReadEventsRequest>) -> Result<Response<ReadResponse>, Status> {
+        self.recall(Memory::History, request.into_inner().json).await
+    }
+}
+
+impl Service {
+    async fn recall(&self, memory: Memory, request: Bytes) -> Result<Response<ReadResponse>, Status> {
         let handler = Arc::clone(&self.0);
-        let json = task::blocking(move || handler.events(&request.into_inner().json)).await;
-        json.map(|json| Response::new(ReadResponse { json })).ok_or_else(|| Status::unimplemented("no events"))
+        let json = task::blocking(move || memory.ask(&*handler, &request)).await;
+        json.map(|json| Response::new(ReadResponse { json })).ok_or_else(|| Status::unimplemented("not recorded"))
     }
 }
 

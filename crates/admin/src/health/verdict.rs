@@ -10,7 +10,7 @@ pub struct Verdict {
     pub findings: Vec<Finding>,
     /// Whether the user lacks a permission that a check needs.
     pub has_denials: bool,
-    /// Whether a note is about a client in trouble.
+    /// Whether a node has a note: a client in trouble, or a finding of its history.
     pub has_client_notes: bool,
     is_quorum_lost: bool,
 }

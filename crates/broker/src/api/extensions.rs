@@ -1,8 +1,10 @@
 //! Vltava's own requests, which arrive in a tagged field of IncrementalAlterConfigs.
 
+pub(super) mod any_node;
 pub(super) mod balancer;
 pub(super) mod clients;
-pub(super) mod events;
+mod events;
+mod history;
 pub(super) mod mirrors;
 pub(super) mod redrive_checks;
 pub(super) mod reports;

@@ -5,7 +5,8 @@ use std::pin::Pin;
 
 use vltava_admin_messages::balancer::BALANCER;
 use vltava_admin_messages::clients::CLIENTS;
-use vltava_admin_messages::events::EVENTS;
+use vltava_admin_messages::events::{self, EVENTS};
+use vltava_admin_messages::history::{self, HISTORY};
 use vltava_admin_messages::mirrors::messages::MIRRORS;
 use vltava_admin_messages::redrive_checks::REDRIVE_CHECKS;
 use vltava_admin_messages::reports::REPORTS;
@@ -19,7 +20,7 @@ use vltava_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlter
 use vltava_types::ErrorCode;
 
 use crate::api::configs::config_resources::{ALTER_PERMISSIONS, Alteration, alter, check_distinct};
-use crate::api::extensions::{balancer, clients, events, mirrors, redrive_checks, reports, tiered_storage};
+use crate::api::extensions::{any_node, balancer, clients, mirrors, redrive_checks, reports, tiered_storage};
 use crate::api::request::access::{Access, AccessContext};
 use crate::api::request::audit::changes;
 use crate::api::request::refused::{error_fields, refuse};
@@ -83,7 +84,8 @@ fn extension<'a>(
         _ if MIRRORS.is_addressed(fields) => Box::pin(mirrors::handle(context, fields)),
         _ if TIERED_STORAGE.is_addressed(fields) => Box::pin(tiered_storage::handle(context, fields)),
         _ if REPORTS.is_addressed(fields) => Box::pin(reports::handle(context, fields)),
-        _ if EVENTS.is_addressed(fields) => Box::pin(events::handle(context, fields)),
+        _ if EVENTS.is_addressed(fields) => Box::pin(any_node::handle::<events::Request>(context, fields)),
+        _ if HISTORY.is_addressed(fields) => Box::pin(any_node::handle::<history::Request>(context, fields)),
         _ if REDRIVE_CHECKS.is_addressed(fields) => Box::pin(redrive_checks::handle(context, fields)),
         _ if BALANCER.is_addressed(fields) => Box::pin(balancer::handle(context, fields)),
         _ if CLIENTS.is_addressed(fields) => Box::pin(clients::handle(context, fields)),

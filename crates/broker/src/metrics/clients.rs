@@ -3,6 +3,7 @@
 //! A request touches only its connection's [`Tally`]. The shared [`Table`] is locked when a connection opens or closes,
 //! for a report, and once in each [`INTERVAL`], when it collects all tallies. [`Troubles`] are locked only for a failure.
 
+mod fetches;
 mod table;
 mod tally;
 mod troubles;
@@ -16,7 +17,9 @@ use tokio::time::Instant;
 use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_admin_messages::clients::Report;
 use vltava_admin_messages::reports::Problem;
+use vltava_history::Samples;
 use vltava_host::{clock, events, net};
+use vltava_metadata::ClusterImage;
 use vltava_protocol::versions::ApiKey;
 use vltava_security::Principal;
 use vltava_types::ErrorCode;
@@ -24,11 +27,12 @@ use vltava_types::ErrorCode;
 use crate::Broker;
 use crate::api::ConnectionInfo;
 use crate::api::request::access::AccessContext;
+pub(crate) use fetches::Fetches;
 pub(crate) use table::Selection;
 use table::{Key, Stranded, Table};
 pub(crate) use tally::Tally;
 use troubles::Troubles;
-pub(crate) use troubles::{Kind, Trouble};
+pub(crate) use troubles::{Closure, Kind, Trouble};
 
 /// Rates and peaks are averages over this time.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -97,6 +101,10 @@ impl Clients {
         let now = (Instant::now(), clock::now().value());
         let snapshot = self.table.lock().snapshot(selection, now);
         snapshot.into_report(selection)
+    }
+
+    pub(crate) fn sample(&self, image: &ClusterImage, samples: &mut Samples) {
+        self.table.lock().sample(image, Instant::now(), samples);
     }
 
     pub(crate) fn notes(&self) -> Vec<Problem> {
@@ -182,7 +190,7 @@ fn why_unreachable(advertised: &[IpAddr], client: IpAddr) -> Option<&'static str
 }
 
 /// Cuts a client's string, and escapes what a terminal would not show as text.
-fn printable(text: &str) -> String {
+pub(crate) fn printable(text: &str) -> String {
     let mut shown = String::new();
     for character in text.chars() {
         if shown.len() >= MAX_TEXT_BYTES {

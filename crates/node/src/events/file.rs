@@ -70,9 +70,7 @@ impl EventFile {
         if new.entries.is_empty() {
             return Ok(());
         }
-        if fs::space(&self.directory)?.available_bytes < MIN_FREE_BYTES {
-            return Err(io::Error::other("the disk is nearly full"));
-        }
+        check_free_space(&self.directory, 0)?;
         let (path, latest, added) = (self.directory.join(FILE_NAME), new.latest, encode(new));
         let size = fs::metadata(&path).map_or(0, |metadata| metadata.len());
         if size > 0 && size + added.len() as u64 <= MAX_BYTES {
@@ -87,6 +85,14 @@ impl EventFile {
         self.saved = latest;
         Ok(())
     }
+}
+
+/// Fails if a file of this size would take the metadata log's last free space.
+pub fn check_free_space(directory: &Path, bytes: u64) -> io::Result<()> {
+    if fs::space(directory)?.available_bytes < MIN_FREE_BYTES + bytes {
+        return Err(io::Error::other("the disk is nearly full"));
+    }
+    Ok(())
 }
 
 /// Each line begins with its newline, which ends a torn one before it.

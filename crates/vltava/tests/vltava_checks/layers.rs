@@ -72,7 +72,7 @@ fn crates_depend_only_on_what_the_layer_table_allows() {
 #[test]
 fn pure_crates_name_no_runtime_and_no_host() {
     let root = workspace::root();
-    for name in ["types", "metadata", "config", "replication", "coordinator"] {
+    for name in ["types", "metadata", "config", "replication", "coordinator", "history"] {
         let manifest = std::fs::read_to_string(root.join("crates").join(name).join("Cargo.toml")).expect("a manifest");
         let (_, dependencies) = manifest.split_once("[dependencies]").expect("dependencies are declared");
         let dependencies = dependencies.split("[dev-dependencies]").next().expect("split gives at least one part");

@@ -1,64 +1,30 @@
 //! The request for a node's events, which arrives in a tagged field of IncrementalAlterConfigs.
 
-use std::sync::Arc;
-
-use bytes::Bytes;
-use vltava_acl::{Operation, Requester, Resource};
+use vltava_acl::{Operation, Resource};
 use vltava_admin_messages::events::{EVENTS, Page, Record, Request};
-use vltava_admin_messages::rpc::{Failure, to_json};
-use vltava_host::task;
-use vltava_peer::client::{FIRST_CALL_TIMEOUT, NodeAddress};
-use vltava_protocol::messages::TaggedFields;
-use vltava_types::BrokerId;
+use vltava_admin_messages::rpc::Service;
+use vltava_peer::reports::Memory;
 
-use crate::api::request::access::AccessContext;
+use super::any_node::{NodeRequest, User};
 
-/// Anyone may send the request, and decoded JSON is many times larger.
-const MAX_REQUEST_BYTES: usize = 8 << 10;
+impl NodeRequest for Request {
+    type Page = Page;
+    const SERVICE: Service = EVENTS;
+    const MEMORY: Memory = Memory::Events;
 
-pub async fn handle(context: &AccessContext<'_>, fields: &TaggedFields) -> TaggedFields {
-    respond(context, fields).await.unwrap_or_else(|failure| EVENTS.encode(&Err::<(), _>(failure)))
-}
-
-async fn respond(context: &AccessContext<'_>, fields: &TaggedFields) -> Result<TaggedFields, Failure> {
-    if fields.iter().any(|field| field.data().len() > MAX_REQUEST_BYTES) {
-        return Err(Failure::new(format!("the request is larger than {MAX_REQUEST_BYTES} bytes")));
+    fn node(&self) -> Option<i32> {
+        self.node
     }
-    let request: Request = EVENTS.decode(fields)?;
-    let relayed = match request.node.map(BrokerId).filter(|id| *id != context.broker.node_id) {
-        Some(id) => Some(relay(context, id, &request).await?),
-        None => None,
-    };
-    // Limits how many of these requests compute at once.
-    context.budget.take_thread().await;
-    let (broker, principal) = (Arc::clone(context.broker), context.principal.clone());
-    let address = context.connection.peer.ip();
-    task::blocking(move || {
-        let json = relayed.or_else(|| broker.reporter.get()?.events(&to_json(&request)));
-        let mut page = EVENTS.decode::<Result<Page, Failure>>(&EVENTS.wrap(json.ok_or(EVENTS.unsupported())?))??;
-        let image = broker.image();
-        if let Some(authorizer) = &broker.authorizer {
-            let allows = |operation, resource: Resource<'_>| {
-                let requester = Requester { principal: principal.as_str(), address };
-                authorizer.decide(&image.acls, requester, operation, resource).is_allowed()
-            };
+
+    fn finish(&self, mut page: Page, user: &User, nodes: Vec<i32>) -> Page {
+        if user.is_restricted() {
+            let allows = |operation, resource: Resource<'_>| user.may(operation, resource);
             let shown = page.events.into_iter().filter_map(|record| visible(record, allows));
             // A hidden topic must not be found by its name either.
-            page.events = shown.filter(|record| request.filter.matches(record)).collect();
+            page.events = shown.filter(|record| self.filter.matches(record)).collect();
         }
-        let voters = broker.controller.voters().endpoints.into_keys();
-        page.nodes = voters.chain(image.brokers.keys().copied()).map(BrokerId::value).collect();
-        Ok(EVENTS.encode(&Ok::<_, Failure>(page)))
-    })
-    .await
-}
-
-async fn relay(context: &AccessContext<'_>, id: BrokerId, request: &Request) -> Result<Bytes, Failure> {
-    let voter = context.broker.controller.voters().endpoints.remove(&id);
-    let endpoint = voter.or_else(|| Some(context.image.broker(id)?.peer.clone()));
-    let address = NodeAddress::new(id, &endpoint.ok_or_else(|| Failure::new(format!("there is no node {id}")))?);
-    let answer = vltava_peer::reports::read_events(&address, to_json(request), FIRST_CALL_TIMEOUT).await;
-    answer.map_err(|error| Failure::new(error.to_string()))?.ok_or(EVENTS.unsupported())
+        Page { nodes, ..page }
+    }
 }
 
 /// What a user may see of an event.

@@ -4,6 +4,7 @@ use vltava_acl::{Operation, Resource};
 use vltava_admin_messages::reports::{REPORTS, Request};
 use vltava_admin_messages::rpc::Failure;
 use vltava_peer::client::{FIRST_CALL_TIMEOUT, NodeAddress};
+use vltava_peer::reports::Name;
 use vltava_protocol::messages::TaggedFields;
 use vltava_types::BrokerId;
 
@@ -17,7 +18,12 @@ async fn respond(context: &AccessContext<'_>, fields: &TaggedFields) -> Result<T
     let denied = |_| Failure::denied(context.principal.as_str(), Operation::DescribeConfigs);
     context.authorize(Operation::DescribeConfigs, Resource::CLUSTER).map_err(denied)?;
     let report = match REPORTS.decode::<Request>(fields)?.voter {
-        None => context.broker.reporter.get().map(|reporter| reporter.report()),
+        None => context.broker.reporter.get().map(|reporter| {
+            reporter.report_for(&|name| match name {
+                Name::Topic(topic) => context.allows(Operation::Describe, Resource::topic(topic)),
+                Name::Group(group) => context.allows(Operation::Describe, Resource::group(group)),
+            })
+        }),
         Some(id) => {
             let endpoint = context.broker.controller.voters().endpoints.remove(&BrokerId(id));
             let endpoint = endpoint.ok_or_else(|| Failure::new(format!("node {id} is not a voter")))?;

@@ -3,6 +3,8 @@
 //! A connected client has an entry of its own. The ids that one principal has used at one address are folded when many
 //! of them have disconnected, so a client that invents ids takes few entries and displaces no other.
 
+mod history;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -110,6 +112,8 @@ struct Usage {
     total: Counts<u64>,
     previous: Counts<u64>,
     current: Counts<u64>,
+    /// Since the history's last sample.
+    unsampled: Counts<u64>,
     peak: Peak,
     last_seen: Instant,
 }
@@ -536,17 +540,26 @@ impl Snapshot {
 impl Usage {
     fn new(now: Instant) -> Self {
         let zero = Counts::default();
-        Self { total: zero, previous: zero, current: zero, peak: Peak::of(Counts::default(), now), last_seen: now }
+        Self {
+            total: zero,
+            previous: zero,
+            current: zero,
+            unsampled: zero,
+            peak: Peak::of(Counts::default(), now),
+            last_seen: now,
+        }
     }
 
     fn count(&mut self, counts: Counts<u64>, now: Instant) {
         (self.total, self.current, self.last_seen) = (self.total + counts, self.current + counts, now);
+        self.unsampled = self.unsampled + counts;
     }
 
     fn absorb(&mut self, other: &Self) {
         self.total = self.total + other.total;
         self.previous = self.previous + other.previous;
         self.current = self.current + other.current;
+        self.unsampled = self.unsampled + other.unsampled;
         self.peak = self.peak.max(other.peak);
         self.last_seen = self.last_seen.max(other.last_seen);
     }

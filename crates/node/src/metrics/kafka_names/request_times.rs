@@ -1,13 +1,12 @@
 //! Counts and recent percentiles of requests, derived at the scrape from the histograms of their durations.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use prometheus_client::encoding::text;
-use prometheus_client::registry::Registry;
 use tokio::time::Instant;
 use vltava_broker::metrics::Metrics;
+
+use crate::histograms::Histograms;
 
 /// The minimum period that the percentiles cover, once the node has run that long.
 const WINDOW: Duration = Duration::from_secs(60);
@@ -36,59 +35,21 @@ struct Samples {
     newer_at: Option<Instant>,
 }
 
-/// By API, each bucket's upper bound in seconds and the number of requests up to it. The last bound is infinite.
-type Histograms = BTreeMap<String, Vec<(f64, u64)>>;
-
 impl RequestTimes {
     pub(super) fn read(&self, metrics: &Metrics, now: Instant) -> Vec<Requests> {
         let mut samples = self.0.lock();
-        let current = histograms(metrics);
+        let current = Histograms::read(metrics.request_duration.clone());
         if samples.newer_at.is_none_or(|at| now.duration_since(at) >= WINDOW) {
             samples.older = std::mem::replace(&mut samples.newer, current.clone());
             samples.newer_at = Some(now);
         }
-        let requests = current.into_iter().map(|(api, mut buckets)| {
-            let count = buckets.last().map_or(0, |(_, count)| *count);
-            for ((_, count), (_, older)) in buckets.iter_mut().zip(samples.older.get(&api).into_iter().flatten()) {
-                *count = count.saturating_sub(*older);
-            }
-            let percentiles = QUANTILES.map(|(label, rank)| (label, 1000.0 * quantile(&buckets, rank)));
-            Requests { api, count, percentiles }
+        let recent = current.since(&samples.older);
+        let requests = current.0.into_iter().zip(recent.0.values()).map(|((api, all), recent)| {
+            let percentiles = QUANTILES.map(|(label, rank)| (label, 1000.0 * recent.quantile(rank)));
+            Requests { api, count: all.count(), percentiles }
         });
         requests.collect()
     }
-}
-
-/// `prometheus_client` reveals a histogram's buckets only by encoding them.
-fn histograms(metrics: &Metrics) -> Histograms {
-    let (mut registry, mut encoded) = (Registry::default(), String::new());
-    registry.register("duration", "", metrics.request_duration.clone());
-    text::encode(&mut encoded, &registry).expect("writing to a string does not fail");
-    let mut histograms = Histograms::new();
-    for (api, bucket) in encoded.lines().filter_map(parse_bucket) {
-        histograms.entry(api.to_owned()).or_default().push(bucket);
-    }
-    histograms
-}
-
-fn parse_bucket(line: &str) -> Option<(&str, (f64, u64))> {
-    let (bound, rest) = line.strip_prefix("duration_bucket{le=\"")?.split_once("\",api=\"")?;
-    let (api, count) = rest.split_once("\"} ")?;
-    Some((api, (bound.parse().ok()?, count.parse().ok()?)))
-}
-
-/// As PromQL's `histogram_quantile`: linear within a bucket, and at most the highest finite bound.
-fn quantile(buckets: &[(f64, u64)], rank: f64) -> f64 {
-    let wanted = rank * buckets.last().map_or(0, |(_, count)| *count) as f64;
-    let (mut lower, mut below) = (0.0, 0);
-    for &(upper, count) in buckets {
-        if count > 0 && count as f64 >= wanted {
-            let share = (wanted - below as f64) / (count - below) as f64;
-            return if upper.is_finite() { lower + (upper - lower) * share } else { lower };
-        }
-        (lower, below) = (upper, count);
-    }
-    f64::NAN
 }
 
 #[cfg(test)]

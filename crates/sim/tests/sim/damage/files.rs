@@ -164,6 +164,7 @@ impl Files {
         let has_journal_dir = self.0.contains_key(Path::new(JOURNALS));
         let kind = match name.rsplit_once('.') {
             _ if is_set_aside(path)
+                || name == "vltava-history"
                 || ["vltava-set-aside-ages", "vltava-job-progress", "vltava-last-shutdown"].contains(&name) =>
             {
                 return "temporary".to_owned();
