@@ -23,6 +23,7 @@ def test_another_brokers_configs_are_shown_and_changed(page, new_cluster):
 
     visit(page, own, "brokers")
     page.get_by_role("link", name=other.address).click()
+    page.get_by_role("link", name="Configuration").click()
     expect(row(page, "node.id").nth(1)).to_have_text(str(other.node_id))
     expect(row(page, "node.id").get_by_role("button")).to_have_count(0)
     expect(row(page, "ssl.key.password")).to_contain_text(["ssl.key.password", "hidden", "static"])
@@ -54,7 +55,7 @@ def test_another_brokers_configs_are_shown_and_changed(page, new_cluster):
     expect(row(page, "Online").first).to_have_text(str(other.data))
     other.kill()
     expect(page.get_by_role("alert")).to_have_text(f"Broker {other.node_id} is down.")
-    visit(page, own, "broker?id=9")
+    visit(page, own, "broker?id=9&tab=configuration")
     expect(page.get_by_role("alert")).to_have_text("The cluster has no broker 9.")
 
 

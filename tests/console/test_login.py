@@ -117,6 +117,7 @@ def test_a_user_can_do_what_the_acls_allow_and_no_more(page, secured):
     visit(page, secured)
     expect(page.locator(".map a")).to_have_text(["shared", "unreadable"])
     expect(page.get_by_text("not authorized")).to_be_visible()
+    expect(page.get_by_text("The charts of brokers need Describe on the cluster")).to_be_visible()
     page.get_by_role("link", name="Not fully checked").click()
     expect(page.locator(".finding").filter(has_text="disks").first).to_contain_text("permission denied")
     visit(page, secured, "topic?name=shared")

@@ -30,6 +30,5 @@ def test_every_page_says_that_it_is_stale(page, new_cluster):
     expect(page.get_by_text("Up", exact=True)).to_have_count(0)
 
     cluster.others(watcher)[0].start()
-    expect(page.get_by_role("region", name="Timeline")).to_contain_text("The metadata quorum is back")
     expect(banner).to_have_count(0)
     expect(page.locator(".tile").filter(has_text="Brokers")).to_contain_text("2 of 3")

@@ -37,10 +37,12 @@ def test_every_page_and_form_fits_390_pixels(page, new_cluster, tmp_path):
         for route, text, forms in [
             ("", TOPIC, []),
             ("brokers", "Up", []),
-            ("broker?id=1", "node.id", ["Edit log.retention.bytes"]),
+            ("broker?id=1", "Requests", []),
+            ("broker?id=1&tab=configuration", "node.id", ["Edit log.retention.bytes"]),
             ("broker?id=1&tab=storage", "Online", []),
             ("topics", TOPIC, ["Create topic"]),
             (f"topic?name={TOPIC}&from=time&at=0&open=0", "Link to this record", ["Produce record", "Purge records"]),
+            (f"topic?name={TOPIC}&tab=history", "_readers", []),
             (f"topic?name={TOPIC}&tab=partitions", "Leader epoch", []),
             (f"topic?name={TOPIC}&tab=consumers", "_readers", []),
             (f"topic?name={TOPIC}&tab=configuration", "retention.ms", []),

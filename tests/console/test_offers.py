@@ -37,7 +37,7 @@ def test_the_buttons_depend_on_the_brokers_settings(page, new_cluster):
     visit(page, broker, "security")
     expect(page.get_by_role("alert")).to_contain_text("No Authorizer")
     expect(page.get_by_role("main").get_by_role("button")).to_have_count(0)
-    visit(page, broker, "broker?id=1")
+    visit(page, broker, "broker?id=1&tab=configuration")
     expect(page.get_by_role("button", name="Edit log.retention.bytes")).to_be_visible()
     for config in ("node.id", "listeners"):
         expect(page.get_by_role("button", name=f"Edit {config}", exact=True)).to_have_count(0)

@@ -36,7 +36,8 @@ def test_a_read_only_console_refuses_every_change_and_offers_none(page, new_clus
         for route, text in [
             ("topics", "orders"), ("topic?name=orders", "1 record"),
             ("topic?name=orders&tab=partitions", "Leader epoch"),
-            ("topic?name=orders&tab=configuration", "retention.ms"), ("broker?id=1", "node.id"),
+            ("topic?name=orders&tab=configuration", "retention.ms"),
+            ("broker?id=1&tab=configuration", "node.id"),
             ("group?name=readers", "Committed"), ("security?tab=users", "No SCRAM users"), ("connect", "RUNNING"),
             ("connector?name=lines", "Task 0"), ("connector?name=lines&tab=configuration", "connector.class"),
             ("connector?name=lines&tab=offsets", '"offsets"'), ("queues", "no queues"), ("mirrors", "No other"),

@@ -1,13 +1,25 @@
-// Brokers: the list, and one broker's configs, log directories and whether it can stop.
+// Brokers: the list, and one broker's history, configs, log directories and whether it can stop.
 
 import { get, post } from "./api.js";
 import { configsTab } from "./configs.js";
 import { h, render } from "./dom.js";
-import { UNKNOWN, bytes, count, time } from "./format.js";
+import { UNKNOWN, bytes, compact, count, latency, percent, time } from "./format.js";
+import { historySection, readHistory } from "./history.js";
 import { by, table } from "./tables.js";
 import { badge, brokerChip, brokerColor, button, field, heading, href, live, notice, select, tabs, tile } from "./widgets.js";
 
 const IDLE = { leaders: 0, replicas: 0, inSync: 0 };
+
+const CHARTS = [
+  ["Bytes per second", bytes, { "node.bytes_in": "Written", "node.bytes_out": "Read" }],
+  ["Records and requests per second", compact, { "node.records_in": "Records written", "node.requests": "Requests" }],
+  ["Request latency", latency, { "node.produce_ms": "Writes", "node.produce_p99_ms": "Their 99th percentile", "node.request_ms": "Other requests" }],
+  ["Commit time", latency, { "node.commit_ms": "Mean" }],
+  ["Wait for followers", latency, "node.follower_wait_ms"],
+  ["Longest stall", latency, { "node.stall_ms": "Stall" }],
+  ["CPU", percent, { "node.cpu": "Used, of one core", "node.cpu_wait": "Time waiting for a CPU" }],
+  ["Disk space", bytes, { "node.disk_used": "Stored", "node.disk_free": "Free" }],
+];
 
 export function brokersPage(view) {
   return [heading("Brokers"), watching(view, () => h("div.card", brokerTable(view.monitor)))];
@@ -18,7 +30,8 @@ export function brokerPage(view) {
   const title = heading(`Broker ${id}`, { parent: "Brokers" });
   if (!/^\d{1,10}$/.test(id)) return [title, notice("a broker's id is a number", "bad")];
   const summary = watching(view, () => brokerSummary(view.monitor, Number(id)));
-  return [title, summary, tabs(view, { id }, { Configuration: brokerConfigsTab, Storage: storageTab, Stopping: stoppingTab })];
+  const pages = { History: historyTab, Configuration: brokerConfigsTab, Storage: storageTab, Stopping: stoppingTab };
+  return [title, summary, tabs(view, { id }, pages)];
 }
 
 /** `columns` follow the usual ones. */
@@ -54,7 +67,7 @@ function watching({ monitor, signal }, content) {
 
 function brokerSummary({ cluster: { brokers, quorum, load }, isQuorumLost }, id) {
   const broker = brokers.find((each) => each.id === id);
-  if (!broker) return null;
+  if (!broker) return h("p.muted", "No broker with this id is registered.");
   const { leaders, replicas, inSync } = load.get(id) ?? IDLE;
   const role = quorum?.leader === id ? "Controller" : quorum?.voters.includes(id) ? "Voter" : "Observer";
   const place = [broker.address, broker.rack && `rack ${broker.rack}`].filter(Boolean).join(", ");
@@ -63,6 +76,12 @@ function brokerSummary({ cluster: { brokers, quorum, load }, isQuorumLost }, id)
     tile("Role", quorum ? role : UNKNOWN, "in the metadata quorum"),
     tile("Leads", count(leaders), "partitions"),
     tile("In sync", `${count(inSync)} of ${count(replicas)}`, "replicas", inSync < replicas && "warn"));
+}
+
+function historyTab(view) {
+  const { id } = view.parameters;
+  const past = readHistory(view, { subject: { node: id }, charts: CHARTS, filters: [{ broker: id }] });
+  return [historySection(past), past.timeline];
 }
 
 function brokerConfigsTab(view) {

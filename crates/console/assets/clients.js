@@ -3,8 +3,16 @@
 import { get } from "./api.js";
 import { h } from "./dom.js";
 import { UNKNOWN, bytes, compact, count, duration, sentence, time } from "./format.js";
-import { table } from "./tables.js";
-import { heading, href, live, notice } from "./widgets.js";
+import { historySection, readHistory } from "./history.js";
+import { by, table } from "./tables.js";
+import { card, heading, href, live, notice } from "./widgets.js";
+
+const CHARTS = [
+  ["Bytes written per second", bytes, "client.bytes_in"],
+  ["Bytes read per second", bytes, "client.bytes_out"],
+  ["Requests per second", compact, "client.requests"],
+];
+const TOPIC_PAGE_SIZE = 10;
 
 const minute = (ms) => time(ms).slice(5, 16);
 const lines = (first, second) => [h("div", first), h("div.muted", second)];
@@ -57,5 +65,26 @@ export function clientsPage(view) {
       },
     }, topic ? "No client has written or read this topic since the brokers started." : "No client has connected."))];
   });
-  return [topic ? heading(topic, { parent: "Clients" }) : heading("Clients"), list];
+  if (topic) return [heading(topic, { parent: "Clients" }), list];
+  return [heading("Clients"), list, historySection(readHistory(view, { charts: CHARTS, filters: [{ kind: "client" }] }))];
+}
+
+/** Who has written and read a topic since the brokers started. */
+export function topicClients(view, topic) {
+  return live(view, 5000, async () => {
+    const { clients, warnings } = await get("clients", { topic }, view.signal).catch((error) => {
+      if (error.status === 400) return { warnings: [error.message] };
+      throw error;
+    });
+    const side = (title, verb, traffic) => card(title, table(clients.filter((row) => row.total[traffic] > 0), {
+      Client: (row) => h("a.name", { href: href("clients", { topic }) }, row.client_id || "(no id)"),
+      User: (row) => lines(row.user, row.address),
+      "#Now": by((row) => row.per_second[traffic], (rate) => `${bytes(rate)}/s`),
+      "#Total": by((row) => row.total[traffic], bytes),
+    }, `No client has ${verb} this topic since the brokers started.`, { id: title.toLowerCase(), size: TOPIC_PAGE_SIZE }));
+    return [
+      warnings.map((warning) => notice(warning)),
+      clients && h("div.columns", side("Writers", "written", "bytes_in"), side("Readers", "read", "bytes_out")),
+    ];
+  });
 }

@@ -24,6 +24,7 @@ export function render(parent, ...children) {
   const wanted = nodes(children);
   wanted.forEach((node, index) => {
     const old = parent.childNodes[index];
+    if (old === node) return;
     if (!old) parent.append(node);
     else if (old.nodeName !== node.nodeName || old.dataset?.key !== node.dataset?.key) old.replaceWith(node);
     else if (old.nodeType === Node.ELEMENT_NODE) patch(old, node);

@@ -32,6 +32,17 @@ export function duration(ms) {
   return `${Math.floor(seconds / 86_400)} d ${Math.floor((seconds % 86_400) / 3600)} h`;
 }
 
+/** A short form of a duration, such as 2.5 ms or 1.5 h. */
+export function latency(ms) {
+  if (ms == null) return UNKNOWN;
+  const [unit, length] = [["d", 86_400_000], ["h", 3_600_000], ["min", 60_000], ["s", 1000]].find(([, each]) => each <= ms) ?? ["ms", 1];
+  return `${compact(ms / length)} ${unit}`;
+}
+
+export function percent(value) {
+  return value == null ? UNKNOWN : `${compact(value)} %`;
+}
+
 /** Local time as 2026-01-31 12:00:00.000. A timestamp outside the years 1970 to 9999 stays a number. */
 export function time(ms) {
   if (Number(ms) < 0 || Number(ms) > 253_402_200_000_000) return String(ms);

@@ -3,7 +3,8 @@
 import { get, post } from "./api.js";
 import { offered, previewDialog } from "./changes.js";
 import { h } from "./dom.js";
-import { UNKNOWN, count, duration, plural, some, time } from "./format.js";
+import { UNKNOWN, compact, count, duration, latency, plural, some, time } from "./format.js";
+import { historySection, readHistory } from "./history.js";
 import { by, pageQuery, previewTable, table } from "./tables.js";
 import { parseTime, timeField } from "./times.js";
 import {
@@ -13,6 +14,13 @@ import {
 
 /** Each look at retention or the history logs in again, and may be denied. The audit log records both. */
 const RETENTION_MS = 30_000;
+
+const CHARTS = [
+  ["Lag in records", compact, { "group.lag": "All topics" }],
+  ["Lag in time", latency, { "group.lag_ms": "Age of the oldest record" }],
+  ["Records consumed per second", compact, { "group.records": "Consumed" }],
+  ["Lag by topic, in records", compact, "group.topic_lag"],
+];
 
 export const PLACES = [["earliest", "Earliest"], ["latest", "Latest"], ["offset", "An offset"], ["time", "A time"]];
 
@@ -36,7 +44,7 @@ export function groupsPage(view) {
 
 export function groupPage(view) {
   const name = view.parameters.name ?? "";
-  let [retention, retentionDue] = [null, 0];
+  let [retention, retentionDue, charts] = [null, 0, null];
   const loadRetention = async () => {
     retentionDue = performance.now() + RETENTION_MS;
     retention = await get("group/retention", { name }, view.signal).then((found) => found.partitions, () => null);
@@ -61,6 +69,7 @@ export function groupPage(view) {
         group.has_offsets && tile("Lag in records", count(lag), `in ${plural(partitions.length, "partition")}`),
         group.has_offsets && tile("Lag in time", duration(lag_ms), "age of the oldest unread record"),
         group.has_offsets && retentionTiles(retention)),
+      group.has_offsets && (charts ??= lagCharts(view, name)),
       group.has_offsets && card("Offsets", table(partitions, {
         Topic: (row) => topicLink(row.topic),
         "#Partition": (row) => row.partition,
@@ -79,6 +88,11 @@ export function groupPage(view) {
   return [heading(name, { parent: "Groups", actions }), content, historyCard(view, name)];
 }
 
+/** The history of a group or a queue. */
+export function lagCharts(view, group) {
+  return historySection(readHistory(view, { subject: { group }, charts: CHARTS }));
+}
+
 /** Who holds a group or a queue up now, and its latest rebalances and losses. */
 export function historyCard(view, name) {
   return live(view, RETENTION_MS, async () => {
@@ -90,7 +104,7 @@ export function historyCard(view, name) {
         Time: (event) => time(event.time_ms),
         Event: (event) => (event.is_warning ? h("strong", event.message) : event.message),
       }, "No event is recorded.", { id: "history" }),
-      h("p", h("a", { href: href("events", { group: name }) }, "All events of this group")));
+      h("p.note", h("a", { href: href("events", { group: name }) }, "All events of this group")));
   });
 }
 

@@ -6,6 +6,7 @@ import { brokerPage, brokersPage } from "./brokers.js";
 import { clientsPage } from "./clients.js";
 import { connectPage } from "./connect.js";
 import { connectorPage } from "./connector.js";
+import { Consoles } from "./consoles.js";
 import { h, render } from "./dom.js";
 import { eventsPage } from "./events.js";
 import { Findings, findingsPage, healthBadge } from "./findings.js";
@@ -85,6 +86,7 @@ function shell(session) {
   const [navigation, health, banner] = [h("nav", { "aria-label": "Main" }), h("div.badges"), h("div")];
   const main = h("main.stack", { tabindex: -1 });
   const [monitor, findings] = [new Monitor(), new Findings()];
+  const consoles = new Consoles(monitor);
   let page = new AbortController();
   setReadOnly(session.read_only);
 
@@ -107,7 +109,7 @@ function shell(session) {
     const noContact = monitor.error && `${sentence(monitor.error.message)} This page shows old data and keeps trying.`;
     const message = [monitor.isQuorumLost && QUORUM_LOST, noContact].filter(Boolean).join(" ");
     main.classList.toggle("stale", monitor.isQuorumLost);
-    render(banner, message && h("p.notice.bad.banner", { role: "alert" }, message));
+    render(banner, message && h("p.notice.bad.banner", { role: "alert" }, message, monitor.error?.status === 0 && consoles.offer()));
   });
 
   const route = () => {

@@ -1,29 +1,48 @@
-// The live picture of the cluster.
+// The live picture of the cluster, and its history.
 
+import { get, pause } from "./api.js";
 import { brokerTable } from "./brokers.js";
-import { chart } from "./chart.js";
 import { h, render } from "./dom.js";
 import { worstFinding } from "./findings.js";
-import { UNKNOWN, bytes, compact, count, plural, time } from "./format.js";
+import { UNKNOWN, bytes, compact, count, latency, percent, plural } from "./format.js";
+import { readHistory } from "./history.js";
 import { by } from "./tables.js";
 import { brokerColor, card, heading, href, tile, topicLink } from "./widgets.js";
 
 const MAX_MAP_TOPICS = 12;
 const MAX_MAP_PARTITIONS = 64;
-const POWERS_OF_TWO = Array.from({ length: 44 }, (_, power) => 2 ** power);
+const STORED_MS = 10_000;
+
+const CHARTS = [
+  ["Records written per second", compact, "node.records_in"],
+  ["Bytes written per second", bytes, "node.bytes_in"],
+  ["Busiest topics, in records per second", compact, "topic.records_in"],
+  ["Largest lags, in records", compact, "group.lag"],
+  ["Bytes read per second", bytes, "node.bytes_out"],
+  ["Write latency, 99th percentile", latency, "node.produce_p99_ms"],
+  ["Commit time", latency, "node.commit_ms"],
+  ["Longest stall", latency, "node.stall_ms"],
+  ["CPU, in percent of a core", percent, "node.cpu"],
+  ["Free disk space", bytes, "node.disk_free"],
+];
+
+/** Two requests, so that the events of applications never displace those of the cluster. */
+const EVENT_FILTERS = [{ kind: "cluster" }, { kind: "change,group,transaction,client" }];
+const ROUTINE_KINDS = ["group-rebalanced", "group-changed"];
 
 export function overviewPage(view) {
   const { monitor, findings, signal } = view;
   const [identity, tiles, brokers, leaders] = [h("span.muted"), h("div.tiles"), h("div"), h("div")];
   const worst = h("div");
-  const timeline = h("ol.timeline", { tabindex: 0, "aria-label": "Events, newest first" });
-  const [records, volume] = [chart(view, compact), chart(view, bytes, POWERS_OF_TWO)];
-  const volumeCard = card("Bytes written per second", volume);
+  const isShown = (event) => !ROUTINE_KINDS.includes(event.kind);
+  const { controls, cards, timeline } = readHistory(view, { charts: CHARTS, filters: EVENT_FILTERS, isShown });
   const body = h("div.stack",
     tiles,
-    h("div.columns", card("Records written per second", records), volumeCard),
-    h("div.columns.wide", h("div.stack", card("Brokers", brokers), card("Partition leaders", leaders)),
-      card("Timeline", timeline)));
+    controls,
+    h("div.charts", cards.slice(0, 2)),
+    h("div.columns.wide", h("div.stack", card("Brokers", brokers), card("Partition leaders", leaders)), timeline),
+    h("div.charts", cards.slice(2)));
+  let stored = {};
 
   const showCluster = () => {
     const { cluster } = monitor;
@@ -31,25 +50,21 @@ export function overviewPage(view) {
     body.hidden = !cluster;
     if (!cluster) return;
     body.classList.toggle("stale", monitor.error != null);
-    volumeCard.hidden = !cluster.may_describe;
     render(identity, "Cluster ", h("code", cluster.id));
     render(tiles, summary(cluster, monitor.isQuorumLost, findings));
-    render(brokers, brokerTable(monitor, { "#Stored": by(({ id }) => monitor.stored[id], bytes) }));
+    render(brokers, brokerTable(monitor, { "#Stored": by(({ id }) => stored[id], bytes) }));
     render(leaders, leaderMap(cluster));
-    render(timeline, monitor.events.map(({ time: at, tone, text }) =>
-      h("li", { class: tone }, h("time", time(at).slice(11, 21)), h("span", text))));
   };
-  const showRates = () => {
-    const ids = monitor.cluster?.brokers.map((broker) => broker.id);
-    if (!ids) return;
-    records.show(ids, monitor.rates.map((point) => [point.time, point.records]));
-    volume.show(ids, monitor.rates.map((point) => [point.time, point.bytes]));
+  const readStored = async () => {
+    while (!signal.aborted) {
+      stored = await get("throughput", {}, signal).then((sample) => sample.stored, () => stored);
+      await pause(STORED_MS);
+    }
   };
   monitor.addEventListener("change", showCluster, { signal });
   findings.addEventListener("change", showCluster, { signal });
-  monitor.addEventListener("throughput", showRates, { signal });
   showCluster();
-  requestAnimationFrame(() => signal.aborted || showRates());
+  readStored();
   return [heading("Overview", { actions: identity }), worst, body];
 }
 

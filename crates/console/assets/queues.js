@@ -4,7 +4,7 @@ import { get } from "./api.js";
 import { jobCard, offered } from "./changes.js";
 import { h } from "./dom.js";
 import { count, duration, plural } from "./format.js";
-import { TOPICS_COLUMN, historyCard, membersCard, resetOffsets, whileEmpty } from "./groups.js";
+import { TOPICS_COLUMN, historyCard, lagCharts, membersCard, resetOffsets, whileEmpty } from "./groups.js";
 import { DEAD_LETTER_TOPIC, configureQueue, createQueue, deleteQueue, redrive, redriveTable } from "./queue-forms.js";
 import { by, pageQuery, table } from "./tables.js";
 import { card, changeButton, heading, href, live, notice, tile, topicLink } from "./widgets.js";
@@ -44,7 +44,7 @@ export function queuePage(view) {
   const name = view.parameters.name ?? "";
   const unfinished = ({ topic, partition, start }) =>
     href("topic", { name: topic, partition: String(partition), from: "offset", at: start });
-  let configs = {};
+  let [configs, charts] = [{}, null];
   const actions = offered(view, "group", name, (offers, queue) => queue && [
     offers.delete && changeButton("Delete queue", () => deleteQueue(name, queue), { class: "danger", ...whileEmpty(queue) }),
     offers.reset && queue.topics.length > 0 && changeButton("Reset offsets",
@@ -71,6 +71,7 @@ export function queuePage(view) {
         tile("Oldest", oldest(counts), "unfinished record")),
       jobs.map((job) => jobCard("Your last redrive", job, (result) =>
         redriveTable(result, "Sent", (...parts) => h("div.preview", table(...parts, { id: "redrive" }))))),
+      (charts ??= lagCharts(view, name)),
       card("Partitions", table(partitions, {
         Topic: (row) => topicLink(row.topic),
         "#Partition": (row) => row.partition,

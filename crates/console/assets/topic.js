@@ -1,10 +1,12 @@
-// One topic: its records, partitions, consumers and configuration.
+// One topic: its records, history, partitions, consumers and configuration.
 
 import { get, post } from "./api.js";
 import { offered } from "./changes.js";
+import { topicClients } from "./clients.js";
 import { configsTab } from "./configs.js";
 import { h } from "./dom.js";
-import { bytes, count, duration } from "./format.js";
+import { bytes, compact, count, duration } from "./format.js";
+import { readHistory } from "./history.js";
 import { produceRecord } from "./produce.js";
 import { purgeRecords } from "./purge.js";
 import { recordsTab } from "./records.js";
@@ -13,9 +15,21 @@ import {
   badge, brokerChip, changeButton, dialog, field, groupLink, heading, href, live, notice, stateBadge, tabs, toast,
 } from "./widgets.js";
 
+const CHARTS = [
+  ["Records written per second", compact, { "topic.records_in": "Written" }],
+  ["Bytes per second", bytes, { "topic.bytes_in": "Written", "topic.bytes_out": "Read" }],
+  ["Records per second by writer", compact, "writer.records_in"],
+  ["Bytes per second by reader", bytes, "reader.bytes_out"],
+  ["Busiest partitions, in records per second", compact, "partition.records_in"],
+  ["Lag by group, in records", compact, "group.topic_lag"],
+  ["Size", bytes, { "topic.size": "On the leaders' disks" }],
+];
+
 export function topicPage(view) {
   const name = (view.parameters.name ??= "");
-  const pages = { Records: recordsTab, Partitions: partitionsTab, Consumers: consumersTab, Configuration: topicConfigsTab };
+  const pages = {
+    Records: recordsTab, History: historyTab, Partitions: partitionsTab, Consumers: consumersTab, Configuration: topicConfigsTab,
+  };
   const [navigation, content] = tabs(view, { name }, pages);
   const actions = offered(view, "topic", name, (offers) => [
     offers.mirror && h("a", { href: href("mirror", { name: offers.mirror }) }, `Read-only copy in mirror ${offers.mirror}`),
@@ -25,6 +39,12 @@ export function topicPage(view) {
   ]);
   const events = h("a", { href: href("events", { topic: name }) }, "Events");
   return [heading(name, { parent: "Topics", actions: [events, actions] }), navigation, content];
+}
+
+function historyTab(view) {
+  const topic = view.parameters.name;
+  const { controls, cards, timeline } = readHistory(view, { subject: { topic }, charts: CHARTS });
+  return h("div.stack", controls, h("div.charts", cards.slice(0, 2)), topicClients(view, topic), h("div.charts", cards.slice(2), timeline));
 }
 
 function partitionsTab(view) {

@@ -5,9 +5,11 @@ mod brokers;
 mod clients;
 mod configs;
 mod connect;
+mod consoles;
 mod events;
 mod findings;
 mod groups;
+mod history;
 mod jobs;
 mod login;
 mod mirrors;
@@ -60,8 +62,10 @@ pub fn routes() -> Router<Arc<Shared>> {
             .route("/api/login", post(login::log_in))
             .route("/api/logout", post(login::log_out))
             .route("/api/cluster", get(overview::cluster))
+            .route("/api/consoles", get(consoles::list))
             .route("/api/findings", get(findings::list))
             .route("/api/events", get(events::list))
+            .route("/api/history", get(history::read))
             .route("/api/throughput", get(overview::throughput))
             .route("/api/broker/configs", get(configs::of_broker).post(configs::change_broker))
             .route("/api/broker/directories", get(brokers::log_directories))

@@ -17,6 +17,7 @@ mod error;
 mod findings;
 mod guard;
 mod jobs;
+mod nodes;
 mod registry;
 mod sessions;
 

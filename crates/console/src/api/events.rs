@@ -4,11 +4,11 @@ use axum::Json;
 use axum::extract::Query;
 use serde::Deserialize;
 use serde_json::json;
-use vltava_admin::events::{Filter, Reader, printable};
+use vltava_admin::events::{Filter, Request, merge, printable};
 
 use super::{Long, Reply};
-use crate::Error;
 use crate::sessions::User;
+use crate::{Error, nodes};
 
 const LIMIT: usize = 200;
 
@@ -28,14 +28,17 @@ pub async fn list(User { cluster, .. }: User, Query(selection): Query<Selection>
     let Selection { since, until, topic, group, broker, kind } = selection;
     let kinds = kind.iter().flat_map(|kinds| kinds.split(',')).map(|kind| kind.trim().to_owned()).collect();
     let filter = Filter { since_ms: since.map(|it| it.0), until_ms: until.map(|it| it.0), topic, group, broker, kinds };
-    let mut reader = Reader::new(cluster.admin().await?, filter);
-    let timeline = reader.read(LIMIT).await.map_err(|failure| Error::unavailable(failure.message))?;
+    let request = Request { filter, limit: LIMIT, folds_repeats: true, ..Request::default() };
+    let answers = nodes::ask(&cluster, &request).await?;
+    let mut timeline = merge(answers, &request.filter, LIMIT).map_err(|failure| Error::unavailable(failure.message))?;
+    timeline.keep_topic_of(&request.filter);
     let events = timeline.events.iter().rev().map(|event| {
         json!({
             "time": Long(event.time_ms),
             "node": event.node,
             "kind": printable(&event.kind),
             "is_warning": event.is_warning,
+            "is_finding": event.details.contains_key("fix"),
             "text": event.text(),
             "omitted_before": event.omitted_before,
         })

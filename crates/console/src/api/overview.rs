@@ -1,4 +1,4 @@
-//! Samples of the whole cluster. The page derives rates and elections from successive samples.
+//! Samples of the whole cluster.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
