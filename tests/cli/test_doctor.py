@@ -9,6 +9,7 @@ import time
 import pytest
 from confluent_kafka import Producer
 from harness import certificates
+from harness.doctor import LOAD, is_about_load
 from harness.processes import REPLICATED, Cluster, binary, running, wait_for
 from harness.secure import SecureCluster, key_store
 from upgrade import archives, fixture
@@ -17,9 +18,9 @@ from shell import DEADLINE, Shell
 
 
 def findings(shell, options=""):
-    """Without a warning about this machine's own disk."""
+    """Without the findings about this machine's own disk and load."""
     rows = shell.rows(f"doctor {options}", code=None)
-    return [row for row in rows if "is nearly full" not in row["problem"]]
+    return [row for row in rows if "is nearly full" not in row["problem"] and not is_about_load(row)]
 
 
 def find(shell, text, options=""):
@@ -52,7 +53,8 @@ def test_throttles_transactions_and_disks(tmp_path):
         assert findings(shell) == []
         disk = os.statvfs(tmp_path)
         if disk.f_bavail > disk.f_blocks / 8:
-            assert shell.run("doctor").stdout == "No problem found. All checks ran.\n"
+            said = shell.run("doctor").stdout
+            assert said == "No problem found. All checks ran.\n" or LOAD.search(said), said
 
         shell.run("configs set topic t follower.replication.throttled.replicas=*")
         for broker in ("1", "default"):
@@ -126,7 +128,7 @@ def test_voters_brokers_and_partitions(tmp_path):
         done = shell.run("doctor", code=None)
         assert "only one replica, so one failed disk can lose records: alone-0, moved-0" in done.stdout
         assert "one restart stops acks=all writes: pair\n" in done.stdout
-        if "is nearly full" not in done.stdout:
+        if "is nearly full" not in done.stdout and not LOAD.search(done.stdout):
             assert done.returncode == 0 and done.stdout.endswith("No problem found. All checks ran.\n"), done
         shell.run("reassign move alone 0 --replicas 4,1")
         shell.run("reassign move moved 0 --replicas 1,2")
@@ -184,7 +186,7 @@ def test_certificates_and_permissions(tmp_path):
         wait_healthy(admin)
 
         admin.run("topics create secret")
-        unchecked = bob.rows("doctor", code=4)
+        unchecked = [row for row in bob.rows("doctor", code=4) if not is_about_load(row)]
         assert {row["check"] for row in unchecked} == {"quorum", "disks", "partitions", "transactions", "reassignments",
                                                        "throttles", "mirrors", "tiered-storage", "nodes"}
         assert all("permission denied" in row["problem"] for row in unchecked)

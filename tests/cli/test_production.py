@@ -3,6 +3,7 @@
 import re
 import shlex
 
+from harness.doctor import is_about_load
 from harness.processes import Cluster, running, wait_for
 
 from shell import Shell
@@ -15,7 +16,8 @@ def test_the_advice_on_replication_and_commit_times(tmp_path):
         def items(check):
             return [row for row in shell.rows("doctor --production", code=None) if row["check"] == check]
 
-        notes = [row["problem"].split()[0] for row in shell.rows("doctor", code=None) if row["severity"] == "note"]
+        rows = [row for row in shell.rows("doctor", code=None) if not is_about_load(row)]
+        notes = [row["problem"].split()[0] for row in rows if row["severity"] == "note"]
         assert notes == ["default.replication.factor", "min.insync.replicas"]
         assert "ok        replication: there are enough nodes" in shell.run("doctor --production", code=3).stdout
         assert items("partitions") == [], "the notes would give their advice before the topics are repaired"

@@ -13,12 +13,20 @@ from .processes import Cluster, binary, wait_for
 #: Every finding but those about the layout of a test's cluster, or about this machine's disk.
 ANY_FAULT = r"^(?!note |.*(is nearly full|is the only voter|the quorum has \d+ voters))"
 
+#: The notes that a busy machine or a paused node can cause in any test. They outlast their cause by minutes.
+LOAD = re.compile(r"reports that (node \d+ stalled|writes to node \d+ were slow) for")
 
-def findings(bootstrap: str) -> list[str]:
+
+def is_about_load(row: dict[str, str]) -> bool:
+    return row["severity"] == "note" and bool(LOAD.search(row["problem"]))
+
+
+def findings(bootstrap: str, *, with_load: bool = False) -> list[str]:
     command = [str(binary()), "doctor", "--bootstrap-server", bootstrap, "--output", "json", "--timeout", "6"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
     assert done.stdout, done
-    return [f"{row['severity']} {row['check']}: {row['problem']}" for row in json.loads(done.stdout)]
+    rows = [row for row in json.loads(done.stdout) if with_load or not is_about_load(row)]
+    return [f"{row['severity']} {row['check']}: {row['problem']}" for row in rows]
 
 
 def wait_named(cluster: Cluster, *patterns: str) -> None:

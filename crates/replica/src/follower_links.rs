@@ -17,6 +17,8 @@ pub(crate) struct FollowerLinks {
     /// Spares each frame the lock and the clock.
     has_suspects: AtomicBool,
     delays: Mutex<BTreeMap<BrokerId, FollowerDelay>>,
+    /// Each follower's longest lag since they were last taken, however short.
+    longest_lags_ms: Mutex<BTreeMap<BrokerId, i64>>,
 }
 
 impl FollowerLinks {
@@ -61,6 +63,19 @@ impl FollowerLinks {
                 delays.insert(id, delay);
             }
         }
+    }
+
+    /// Records lags for [`FollowerLinks::take_longest_lags`].
+    pub fn on_sampled_lags(&self, lags: &[(BrokerId, i64)]) {
+        let mut longest = self.longest_lags_ms.lock();
+        for &(id, lag_ms) in lags {
+            let known = longest.entry(id).or_default();
+            *known = lag_ms.max(*known);
+        }
+    }
+
+    pub fn take_longest_lags(&self) -> BTreeMap<BrokerId, i64> {
+        std::mem::take(&mut self.longest_lags_ms.lock())
     }
 
     /// The followers that keep delaying commits, with their lags in milliseconds.

@@ -389,6 +389,18 @@ impl ReplicaManager {
         self.context.follower_links.delaying()
     }
 
+    /// For each follower, the longest that commits were seen to wait for it since the previous call, in milliseconds.
+    #[must_use]
+    pub fn take_longest_follower_lags(&self) -> Vec<(BrokerId, i64)> {
+        self.context.follower_links.take_longest_lags().into_iter().collect()
+    }
+
+    /// The longest flush of any log directory since the previous call.
+    #[must_use]
+    pub fn take_longest_flush(&self) -> std::time::Duration {
+        self.log_dirs.timed_disks().map(|(_, timer)| timer.take_longest()).max().unwrap_or_default()
+    }
+
     /// Whether a shortage of CPU explains [`ReplicaManager::slow_log_dirs`].
     #[must_use]
     pub fn lacks_cpu(&self) -> bool {

@@ -19,6 +19,11 @@ pub async fn handle(context: &AccessContext<'_>, request: InitProducerIdRequest)
     if let Some(tally) = context.meter.tally().filter(|_| producer.epoch == ProducerEpoch(0)) {
         tally.on_new_producer_id();
     }
+    // A producer that states its id only wants a new epoch.
+    let is_new_producer = error == ErrorCode::None && request.producer_id == -1;
+    if is_new_producer && let Some(id) = &request.transactional_id {
+        context.broker.counters.producers.on_started(context, id);
+    }
     make!(InitProducerIdResponse {
         error_code: error.code(),
         producer_id: producer.id.value(),

@@ -31,7 +31,7 @@ use crate::api::request::access::{Access, AccessContext};
 use crate::api::request::memory::Budget;
 use crate::api::request::routing::{LeaderHints, hosted_partition};
 use crate::api::{Answer, Refusal, RequestContext};
-use crate::metrics::clients::{Kind, Tally, Trouble};
+use crate::metrics::clients::{Closure, Kind, Tally, Trouble};
 use crate::metrics::{TopicCounter, TopicCounts};
 use crate::partition::{Acks, AppendError, AppendOptions, Appended, FlushGroup, Partition, ProduceError};
 use crate::quotas::Meter;
@@ -70,9 +70,12 @@ pub async fn begin(
     match acks {
         Ok(Acks::None) => match pending.first_failure() {
             None => Ok(Answer::Nothing),
-            Some((code, failure)) => {
+            Some((code, topic, index)) => {
                 context.broker.counters.on_errors(meter.tally(), header.api, code.code(), 1);
-                Err(Refusal::Unanswerable(failure))
+                let trouble = Trouble::new(Kind::Closed(Closure::FailedWrite), context.connection.peer.ip());
+                let trouble = trouble.of(context.principal, context.client_id).with_topic(&topic);
+                context.broker.counters.clients.on_trouble(trouble, &format!("a write with acks=0 failed: {code}"));
+                Err(Refusal::Unanswerable(format!("partition {index} of topic {topic:?}: {code}")))
             }
         },
         Ok(Acks::Leader | Acks::All) | Err(_) => {
@@ -333,7 +336,7 @@ fn find_topic<'a>(
 }
 
 async fn append(
-    context: &RequestContext<'_>,
+    context: &AccessContext<'_>,
     acks: Acks,
     topic: &TopicImage,
     data: &PartitionProduceData,
@@ -352,6 +355,7 @@ async fn append(
     })?;
     let header = batch::BatchHeader::parse(&records)
         .map_err(|error| AppendError::Invalid(batch::InvalidBatch::Corrupt(error)))?;
+    context.broker.counters.producers.on_batch(context, &topic.name, &header);
     if header.is_transactional() {
         verification.ok_or(ErrorCode::TransactionalIdAuthorizationFailed)?.check(partition.id(), &header)?;
     }
@@ -372,12 +376,12 @@ async fn append(
 
 impl PendingProduce {
     /// The first error of an `acks=0` request, which is logged as the reason for closing the connection.
-    fn first_failure(&self) -> Option<(ErrorCode, String)> {
+    fn first_failure(&self) -> Option<(ErrorCode, String, i32)> {
         let mut partitions = self.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p)));
         partitions.find_map(|(topic, (index, written))| {
             let failure = written.as_ref().err()?;
             let name: String = topic.name.chars().take(249).collect();
-            Some((failure.code, format!("partition {index} of topic {name:?}: {}", failure.code)))
+            Some((failure.code, name, *index))
         })
     }
 

@@ -16,12 +16,14 @@ use vltava_types::TopicId;
 
 use crate::api::request::error_codes::ErrorCodes;
 use crate::config::BrokerConfig;
+use crate::history::producers::Producers;
 use crate::metrics::clients::{Clients, Tally};
 
 /// What one broker has counted since its start.
 #[derive(Debug)]
 pub struct Counters {
     pub(crate) clients: Clients,
+    pub(crate) producers: Producers,
     errors: Mutex<BTreeMap<(ApiKey, i16), u64>>,
     listeners: BTreeMap<String, ListenerCounters>,
     topics: RwLock<Topics>,
@@ -73,6 +75,7 @@ impl Counters {
         let listeners = config.listeners.iter().map(|listener| (listener.name.clone(), ListenerCounters::default()));
         Self {
             clients: Clients::new(),
+            producers: Producers::default(),
             errors: Mutex::default(),
             listeners: listeners.collect(),
             topics: RwLock::default(),
@@ -214,6 +217,7 @@ mod tests {
     fn deleted_topics_are_forgotten_and_stay_in_the_total() {
         let counters = Counters {
             clients: Clients::new(),
+            producers: Producers::default(),
             errors: Mutex::default(),
             listeners: BTreeMap::new(),
             topics: RwLock::default(),

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use tokio::time::{Duration, Instant};
@@ -24,21 +25,33 @@ const MAX_LATEST: usize = 100;
 pub(crate) struct FlushTimer {
     started: Instant,
     latest: Mutex<VecDeque<Duration>>,
+    /// Since it was last taken.
+    longest_us: AtomicU64,
     times: Mutex<FlushTimes>,
     probing_since: Mutex<Option<Instant>>,
 }
 
 impl FlushTimer {
     pub fn start() -> Self {
-        let latest = Mutex::default();
-        Self { started: Instant::now(), latest, times: Mutex::default(), probing_since: Mutex::default() }
+        Self {
+            started: Instant::now(),
+            latest: Mutex::default(),
+            longest_us: AtomicU64::new(0),
+            times: Mutex::default(),
+            probing_since: Mutex::default(),
+        }
     }
 
     pub fn on_flushed(&self, duration: Duration) {
         self.times.lock().on_flushed(duration, self.now_ms());
+        self.longest_us.fetch_max(duration.as_micros() as u64, Ordering::Relaxed);
         let mut latest = self.latest.lock();
         latest.truncate(MAX_LATEST - 1);
         latest.push_front(duration);
+    }
+
+    pub fn take_longest(&self) -> Duration {
+        Duration::from_micros(self.longest_us.swap(0, Ordering::Relaxed))
     }
 
     pub fn latest(&self) -> Vec<Duration> {

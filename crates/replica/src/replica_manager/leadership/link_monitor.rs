@@ -13,6 +13,9 @@ use crate::partition::PartitionContext;
 use crate::replica_manager::jobs::tasks::Tasks;
 use crate::replica_manager::local_broker::LocalBroker;
 
+/// Short lags are read from this many of the active partitions. They share their links with the others.
+const SAMPLED_PARTITIONS: usize = 128;
+
 pub(crate) struct LinkMonitor {
     broker: Arc<LocalBroker>,
     context: Arc<PartitionContext>,
@@ -34,6 +37,9 @@ impl LinkMonitor {
 
     pub async fn check(self: Arc<Self>) {
         let (mut waiting, mut suspects) = (self.context.active_partitions(), BTreeSet::new());
+        let sampled = waiting.iter().step_by(waiting.len().div_ceil(SAMPLED_PARTITIONS).max(1));
+        let sampled = Vec::from_iter(sampled.flat_map(|partition| partition.awaited_followers()));
+        self.context.follower_links.on_sampled_lags(&sampled);
         waiting.retain(|partition| {
             let awaited = partition.suspects();
             suspects.extend(awaited.iter().copied());
@@ -42,8 +48,9 @@ impl LinkMonitor {
         for follower in self.context.follower_links.on_tick(suspects, self.context.now_ms()) {
             self.probe(follower);
         }
-        let lags = waiting.iter().flat_map(|partition| partition.awaited_followers());
-        self.context.follower_links.on_lags(lags, self.context.now_ms());
+        let lags = Vec::from_iter(waiting.iter().flat_map(|partition| partition.awaited_followers()));
+        self.context.follower_links.on_sampled_lags(&lags);
+        self.context.follower_links.on_lags(lags.into_iter(), self.context.now_ms());
         let requests: BTreeMap<_, _> =
             waiting.into_iter().filter_map(|partition| Some((partition.id(), partition.work_around_cut()?))).collect();
         if !requests.is_empty() && self.handovers.are_enabled() {
