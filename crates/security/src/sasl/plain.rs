@@ -7,6 +7,7 @@ use subtle::ConstantTimeEq as _;
 
 use crate::sasl::jaas::{JaasContext, PLAIN_MODULE};
 use crate::sasl::outcome::{AuthenticationError, Login, Step};
+use crate::sasl::scram::ScramUsers;
 
 /// The users that a JAAS configuration declares. Passwords are compared by digest, so that time reveals no length.
 pub(super) struct Users(BTreeMap<String, Digest>);
@@ -26,7 +27,7 @@ impl Users {
     }
 
     /// The messages for the client are Kafka's.
-    pub fn authenticate(&self, message: &[u8]) -> Result<Step, AuthenticationError> {
+    pub fn authenticate(&self, message: &[u8], scram_users: ScramUsers<'_>) -> Result<Step, AuthenticationError> {
         let fields: Vec<&[u8]> = message.splitn(5, |byte| *byte == 0).take(4).collect();
         let [authorization_id, user, password] = fields[..] else {
             let text = format!("Invalid SASL/PLAIN response: expected 3 tokens, got {}", fields.len());
@@ -43,7 +44,8 @@ impl Users {
         let expected = self.0.get(&*name).filter(|_| name.as_bytes() == user);
         let matches = bool::from(expected.unwrap_or(&given).as_ref().ct_eq(given.as_ref()));
         if expected.is_none() || !matches {
-            let error = AuthenticationError::new(if matches { "unknown user" } else { "wrong password" });
+            let why_missing = scram_users.why_no_credential(&name, "PLAIN");
+            let error = AuthenticationError::new(if matches { &why_missing } else { "wrong password" });
             return Err(error.with_user(&name).with_message("Authentication failed: Invalid username or password"));
         }
         if !authorization_id.is_empty() && authorization_id != user {

@@ -43,6 +43,19 @@ pub struct ScramUsers<'a> {
     pub decoy_seed: &'a [u8],
 }
 
+impl ScramUsers<'_> {
+    /// The reason for the log if `user` turns out to have no credential for `mechanism`. Call it for every user, so
+    /// that the time does not show which ones exist.
+    pub(super) fn why_no_credential(&self, user: &str, mechanism: &str) -> String {
+        let stored = ScramMechanism::ALL.into_iter().filter(|it| (self.find)(*it, user).is_some());
+        let stored = Vec::from_iter(stored.map(ScramMechanism::name));
+        if stored.is_empty() {
+            return "unknown user".to_owned();
+        }
+        format!("the client uses {mechanism}, but the user has a credential only for {}", stored.join(" and "))
+    }
+}
+
 impl ScramMechanism {
     pub const ALL: [Self; 2] = [Self::Sha256, Self::Sha512];
 

@@ -201,7 +201,7 @@ impl ServerExchange {
     /// This waits only if an OAUTHBEARER issuer's keys must be fetched.
     pub async fn step(&mut self, message: &[u8], users: ScramUsers<'_>) -> Result<Step, AuthenticationError> {
         match std::mem::replace(&mut self.0, State::Finished) {
-            State::Initial(Verifier::Plain(users)) => users.authenticate(message),
+            State::Initial(Verifier::Plain(declared)) => declared.authenticate(message, users),
             State::Initial(Verifier::Scram(mechanism)) => {
                 let (challenged, challenge) = Challenged::new(mechanism, message, users, &scram::random_nonce())?;
                 self.0 = State::ScramChallenged(Box::new(challenged));

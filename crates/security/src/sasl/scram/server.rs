@@ -15,8 +15,8 @@ const MAX_FIRST_MESSAGE_BYTES: usize = 8 * 1024;
 pub(in crate::sasl) struct Challenged {
     mechanism: ScramMechanism,
     user: String,
-    /// `None` for an unknown user.
-    credential: Option<ScramCredential>,
+    /// The error is the reason for the log. The client must not learn it.
+    credential: Result<ScramCredential, String>,
     header: String,
     client_nonce: String,
     /// The client's nonce and the server's.
@@ -43,10 +43,11 @@ impl Challenged {
         // Derived for every user, so that both cases take the same time.
         let decoy = mechanism.hmac(users.decoy_seed, first.user.as_bytes());
         let decoy_salt = scram::base36(*decoy.first_chunk().expect("a digest has at least 32 bytes"));
-        let credential = (users.find)(mechanism, &first.user);
+        let why_missing = users.why_no_credential(&first.user, mechanism.name());
+        let credential = (users.find)(mechanism, &first.user).ok_or(why_missing);
         let (salt, iterations) = match &credential {
-            Some(credential) => (credential.salt.as_slice(), credential.iterations),
-            None => (decoy_salt.as_bytes(), DEFAULT_ITERATIONS),
+            Ok(credential) => (credential.salt.as_slice(), credential.iterations),
+            Err(_) => (decoy_salt.as_bytes(), DEFAULT_ITERATIONS),
         };
         let nonce = format!("{}{server_nonce}", first.nonce);
         let challenge = format!("r={nonce},s={},i={iterations}", STANDARD.encode(salt));
@@ -79,7 +80,7 @@ impl Challenged {
         let stored_key = self.credential.as_ref().map_or(&[][..], |credential| &credential.stored_key);
         let client_key = scram::xor(&last.proof, &mechanism.hmac(stored_key, signed.as_bytes()));
         let matches = bool::from(mechanism.hash(&client_key).ct_eq(stored_key));
-        let credential = self.credential.as_ref().ok_or_else(|| fail("unknown user"))?;
+        let credential = self.credential.as_ref().map_err(|reason| fail(reason))?;
         if !matches || last.proof.len() != mechanism.key_length() {
             return Err(fail("wrong password"));
         }

@@ -93,6 +93,22 @@ fn an_unknown_user_gets_a_stable_salt_and_fails_like_a_wrong_password() {
 }
 
 #[test]
+fn only_the_log_says_that_a_user_has_another_mechanism() {
+    let stored = ScramCredential::from_password(ScramMechanism::Sha512, "pencil", 8192);
+    let attempt = |exists: bool| {
+        let find = |scram, _: &str| (exists && scram == ScramMechanism::Sha512).then(|| stored.clone());
+        let users = ScramUsers { find: &find, decoy_seed: b"seed" };
+        let (state, challenge) = Challenged::new(ScramMechanism::Sha256, b"n,,n=user,r=abc", users, "d").unwrap();
+        let error = state.verify(format!("c=biws,r=abcd,p={PROOF}").as_bytes()).unwrap_err();
+        let message = error.client_message(Mechanism::Scram(ScramMechanism::Sha256), false);
+        (error.to_string(), (challenge, message))
+    };
+    let ((reason, told), (_, told_if_unknown)) = (attempt(true), attempt(false));
+    assert_eq!(reason, "the client uses SCRAM-SHA-256, but the user has a credential only for SCRAM-SHA-512");
+    assert_eq!(told, told_if_unknown);
+}
+
+#[test]
 fn a_client_refuses_a_server_that_weakens_or_fakes_the_exchange() {
     let identity = Arc::new(Identity::new(ScramMechanism::Sha256, "user", "pencil"));
     let prove = |challenge: &str| Started::new(identity.clone(), "abc".to_owned()).0.prove(challenge.as_bytes());
