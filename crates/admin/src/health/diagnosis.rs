@@ -1,5 +1,6 @@
 //! Turns facts into findings. Pure: no I/O and no clock.
 
+mod addresses;
 mod backup;
 mod balancer;
 pub(super) mod defaults;
@@ -28,6 +29,7 @@ pub fn diagnose(facts: &Facts) -> Vec<Finding> {
         connection,
         reports::separate_clusters,
         nodes::quorum,
+        addresses::shared,
         nodes::brokers,
         tiering::stores,
         tiering::objects,

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_client::admin::{FeatureLevels, Partition, ShareOffsets};
 use vltava_security::tls::CertificateInfo;
+use vltava_types::HostPort;
 
 use crate::balancer;
 use crate::groups::rebalances::Trouble;
@@ -132,6 +133,8 @@ pub struct Voter {
 pub struct Broker {
     /// As advertised on the listener that the doctor uses.
     pub address: String,
+    /// Its `advertised.listeners`, if it has said.
+    pub advertised: Vec<HostPort>,
     pub rack: Option<String>,
     pub is_fenced: bool,
     /// Whether it is fenced, and its address accepts connections all the same.

@@ -13,7 +13,7 @@ use vltava_protocol::messages::describe_configs_response::DescribeConfigsResourc
 use vltava_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use vltava_protocol::messages::describe_producers_response::ProducerState;
 use vltava_protocol::set_aside::decode_last_copies;
-use vltava_types::ErrorCode;
+use vltava_types::{ErrorCode, HostPort};
 
 use super::{
     DESCRIBE_CLUSTER, DESCRIBE_CLUSTER_CONFIGS, DYNAMIC_BROKER_CONFIG, broker_configs, cause, groups, throttle_rates,
@@ -73,6 +73,8 @@ pub async fn visit(
         Ok(configs) => {
             visit.broker.reserve_bytes = value(&configs, "vltava.disk.reserve.bytes").parse().unwrap_or(0);
             visit.broker.defaults = defaults(&configs);
+            let listeners = value(&configs, "advertised.listeners").split(',');
+            visit.broker.advertised = listeners.filter_map(|it| Some(HostPort::parse_listener(it.trim())?.1)).collect();
             visit.broker.throttles = throttle_rates(&configs, DYNAMIC_BROKER_CONFIG);
         }
         // No response carries the id of its broker, but a broker refuses to describe another one.

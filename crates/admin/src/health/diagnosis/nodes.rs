@@ -108,6 +108,9 @@ pub fn brokers(facts: &Facts) -> Vec<Finding> {
             return Some(fenced(*id, facts));
         }
         let (address, failure) = (&broker.address, broker.address_failure.as_ref()?);
+        if !broker.is_silent && super::addresses::is_shared(address, facts) {
+            return None;
+        }
         let problem = format!("broker {id} is not reachable at its advertised address {address}: {failure}");
         let advertise = "restart it with an address that they can reach: `vltava serve FILE --override \
                          advertised.listeners=LISTENER://HOST:PORT`.";

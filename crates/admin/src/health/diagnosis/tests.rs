@@ -72,6 +72,38 @@ fn a_healthy_cluster_has_no_findings() {
 }
 
 #[test]
+fn brokers_that_share_an_address_are_all_named_whoever_answers_there() {
+    for failure in [None, Some("another broker of the cluster answers there".to_owned())] {
+        let share = |facts: &mut Facts| {
+            facts.brokers.values_mut().for_each(|broker| broker.address = "front:9092".to_owned());
+            broker(facts, 2).address_failure = failure;
+        };
+        check(
+            share,
+            expect![[r#"
+            critical addresses: brokers 1, 2, 3 advertise the same address front:9092, so clients reach the wrong broker
+        "#]],
+        );
+    }
+}
+
+#[test]
+fn another_listener_may_repeat_only_an_address_that_differs_by_machine() {
+    let advertise = |facts: &mut Facts| {
+        for id in [1, 3] {
+            let addresses = ["front:9094", "localhost:9095", "0.0.0.0:9096"];
+            broker(facts, id).advertised = addresses.map(|it| vltava_types::HostPort::parse(it).unwrap()).into();
+        }
+    };
+    check(
+        advertise,
+        expect![[r#"
+        warning addresses: brokers 1, 3 advertise the same address front:9094, so clients reach the wrong broker
+    "#]],
+    );
+}
+
+#[test]
 fn the_number_and_health_of_voters() {
     check(
         |facts| facts.quorum = Quorum::Available(voters(1)),
