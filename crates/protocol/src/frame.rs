@@ -98,6 +98,15 @@ pub fn read_header(frame: Bytes) -> Result<Incoming, FrameError> {
     Ok(Incoming::Request { header, body })
 }
 
+/// The client id of a frame, even if [`read_header`] refuses its API or its version.
+#[must_use]
+pub fn peek_client_id(frame: &Bytes) -> Option<StrBytes> {
+    let mut decoder = Decoder::new(frame.clone(), limits(frame.len())).ok()?;
+    // The key, the version and the correlation id.
+    decoder.take_bytes(8).ok()?;
+    read_client_id(&mut decoder).ok()?
+}
+
 /// Replaces invalid UTF-8, as Kafka does.
 fn read_client_id(decoder: &mut Decoder) -> Result<Option<StrBytes>, DecodeError> {
     let Ok(length) = usize::try_from(decoder.read_i16()?) else { return Ok(None) };

@@ -19,6 +19,7 @@ from harness.quotas import set_quota
 from harness.secure import SecureCluster
 from harness.topics import consume, create_topic, produce
 
+FETCH = 1
 INIT_PRODUCER_ID = 22
 INVALID_RECORD = 87
 RETRYING = {"reconnect.backoff.max.ms": 500, "log_level": 0}
@@ -53,6 +54,7 @@ def test_writers_and_readers_of_a_topic_stay_listed_after_they_have_gone(single)
     assert noisy["software"].startswith("confluent-kafka-python ") and noisy["peak_bytes_per_second"] > 0
     assert (reader["writes"], reader["reads"], reader["total"]["bytes_out"] > 800_000) == ([], ["orders"], True)
     tables = vltava(single, "clients")
+    assert tables.count(" USER ") == 2
     assert quiet in tables and max(map(len, tables.splitlines())) <= 140, tables
     assert list(clients(single))[-1] == "vltava" and clients(single)["vltava"]["peak_at_ms"] is None
     missing = run_vltava("clients", "--topic", "missing", "--bootstrap-server", single.bootstrap, code=1)
@@ -182,6 +184,34 @@ def test_a_user_sees_only_its_own_clients_and_failing_clients_reach_the_doctor(t
         assert list(clients(cluster, *admin)["auditor"]["errors"]) == ["SASL_AUTHENTICATION_FAILED"]
         for producer in failing:
             producer.purge()
+
+
+@pytest.mark.long
+def test_clients_whose_connections_keep_being_closed_are_named_with_the_reason(make_cluster):
+    cluster = make_cluster(1, auto_create_topics_enable="false", connections_max_idle_ms="1000")
+    broker = cluster.broker(1)
+    requests = {
+        "Telegraf": (FETCH, 3, b""),
+        "careless": (wire.PRODUCE, 3, wire.produce_body("secret", 0, wire.record_batch([b"x"]), 0)),
+        "idle": None,
+    }
+    expected = [r'note .*"Telegraf" .*closed: version 3 of Fetch is not supported, only versions 4 to',
+                r'note .*"careless" .*closed: a write with acks=0 failed: UNKNOWN_TOPIC_OR_PARTITION']
+
+    def named():
+        for client_id, request in requests.items():
+            with wire.Connection(broker.port, client_id=client_id) as connection:
+                wire.metadata(connection, [])
+                if request:
+                    connection.send(*request)
+                assert connection.socket.recv(1) == b""
+        return all(re.search(pattern, "\n".join(findings(cluster.bootstrap))) for pattern in expected)
+
+    wait_for("both notes", named, 90)
+    said = vltava(cluster, "doctor", code=None)
+    assert "kafka_version in Telegraf" in said and '"idle"' not in said and "secret" not in said
+    assert "careless" in vltava(cluster, "events", "--kind", "client-connections-closed", "--topic", "secret")
+    assert 'Fetch is not supported (client id "Telegraf")' in broker.log_text()
 
 
 @pytest.mark.long

@@ -12,6 +12,7 @@
 //! - [`super::buffers`] limits what waits in all connections together.
 
 mod abandoned;
+mod closing;
 mod discovery;
 mod encrypted;
 mod login;
@@ -35,6 +36,7 @@ use tracing::{debug, error, warn};
 use vltava_host::task;
 use vltava_peer::transport::Transport;
 use vltava_protocol::frame::{self, Header, Incoming};
+use vltava_protocol::messages::StrBytes;
 use vltava_protocol::versions::ApiKey;
 use vltava_security::{Principal, sasl};
 
@@ -43,7 +45,7 @@ use crate::api::request::admission::{self, HANDOVER_TIMEOUT};
 use crate::api::request::memory::{Budget, Share};
 use crate::api::{Answer, Caller, CatchUpTimeout, ConnectionInfo, Grants, Refusal, RequestContext, api_versions};
 use crate::metrics::ListenerCounters;
-use crate::metrics::clients::{Kind, Tally, Trouble};
+use crate::metrics::clients::{Closure, Kind, Tally, Trouble};
 use crate::network::connection::discovery::Discovery;
 use crate::network::connection::encrypted::EncryptedSink;
 use crate::network::connection::login::{Channel, Session};
@@ -87,7 +89,9 @@ pub(crate) async fn serve(
     let listener = info.listener.clone();
     let counters = broker.counters.listeners().get(&listener);
     let _open = counters.map(ListenerCounters::on_opened);
-    let ended = AssertUnwindSafe(exchange(Arc::clone(&broker), info, accepted, stopping)).catch_unwind().await;
+    let mut client = Client { principal: accepted.principal.clone(), id: None };
+    let exchange = exchange(Arc::clone(&broker), info, accepted, &mut client, stopping);
+    let ended = AssertUnwindSafe(exchange).catch_unwind().await;
     if let (Some(counters), Ok(Err(ended))) = (counters, &ended) {
         if ended.is_invalid_request() {
             counters.invalid_request.fetch_add(1, Ordering::Relaxed);
@@ -95,9 +99,14 @@ pub(crate) async fn serve(
             counters.over_limit.fetch_add(1, Ordering::Relaxed);
         }
     }
-    if matches!(&ended, Ok(Err(Ended::Read(error))) if error.is_tls_handshake()) {
-        let trouble = Trouble::new(Kind::TlsOnPlaintext, peer.ip());
-        broker.counters.clients.on_trouble(trouble, &format!("listener {listener} does not use TLS"));
+    let trouble = match &ended {
+        Ok(Ok(())) => None,
+        Ok(Err(ended)) => closing::trouble(ended, &listener),
+        Err(_) => Some((Kind::Closed(Closure::BrokerFault), "a request handler panicked".to_owned())),
+    };
+    if let Some((kind, cause)) = trouble {
+        let trouble = Trouble::new(kind, peer.ip()).of(&client.principal, client.id.as_deref());
+        broker.counters.clients.on_trouble(trouble, &cause);
     }
     match ended {
         Ok(Ok(())) => debug!(%peer, listener, "connection ended"),
@@ -107,6 +116,8 @@ pub(crate) async fn serve(
             ended @ (Ended::Isolated
             | Ended::Refused { refusal: Refusal::UnconfirmedCoordinator, .. }
             | Ended::NotLoggedIn
+            | Ended::SessionExpired
+            | Ended::Evicted
             | Ended::OverBudget
             | Ended::OverLimit(_)
             | Ended::Replaced),
@@ -118,6 +129,13 @@ pub(crate) async fn serve(
             error!(%peer, listener, panic = %panic_text(&panic), "closing connection: a request handler panicked")
         }
     }
+}
+
+/// Who uses a connection, as far as that is known.
+struct Client {
+    principal: Principal,
+    /// That of its first frame after the login.
+    id: Option<String>,
 }
 
 /// Why a connection ended, other than by an orderly close.
@@ -136,6 +154,11 @@ enum Ended {
     /// The audit log has the reason.
     #[error("the client is not logged in")]
     NotLoggedIn,
+    #[error("the SASL session expired, and the client did not log in again")]
+    SessionExpired,
+    /// [`super::buffers`] has logged it.
+    #[error("the connection had stalled, and the broker needed the memory of its buffers")]
+    Evicted,
     /// Admission has logged the reason.
     #[error("a request exceeded its memory budget and has no error response")]
     OverBudget,
@@ -161,6 +184,7 @@ async fn exchange(
     broker: Arc<Broker>,
     info: ConnectionInfo,
     accepted: Accepted,
+    client: &mut Client,
     mut stopping: watch::Receiver<bool>,
 ) -> Result<(), Ended> {
     let network = &broker.config.network;
@@ -203,7 +227,7 @@ async fn exchange(
     let _registration = socket
         .map(|socket| broker.connection_buffers.register(socket, is_tls, responses.usage(), writer.abort_handle()));
 
-    let identity = (principal, sasl);
+    let identity = (principal, sasl, client);
     let limits = (slot.as_mut(), &mut connection_meter);
     let ended = tokio::select! {
         biased;
@@ -214,7 +238,8 @@ async fn exchange(
     match tokio::time::timeout(CLOSING_TIMEOUT, &mut writer).await {
         Ok(Ok(written)) => written?,
         Ok(Err(failed)) if failed.is_panic() => std::panic::resume_unwind(failed.into_panic()),
-        Ok(Err(_)) => {}
+        // Only an eviction has cancelled the writer by now.
+        Ok(Err(_)) => return ended.and(Err(Ended::Evicted)),
         // The client is not reading. Free its file descriptor and memory.
         Err(_) => writer.abort(),
     }
@@ -224,7 +249,7 @@ async fn exchange(
 async fn handle_requests<R: AsyncRead + Unpin>(
     broker: &Arc<Broker>,
     info: &ConnectionInfo,
-    (mut principal, sasl): (Principal, Option<sasl::ServerConfig>),
+    (mut principal, sasl, client): (Principal, Option<sasl::ServerConfig>, &mut Client),
     (mut slot, connection_meter): (Option<&mut Slot>, &mut ConnectionMeter<'_>),
     frames: &mut FrameReader<R>,
     responses: &ResponseQueue,
@@ -242,6 +267,7 @@ async fn handle_requests<R: AsyncRead + Unpin>(
             logged_in = Session::log_in(Channel { broker, info, frames, responses, tally, software }, &config) => logged_in?,
         };
         principal = session.insert(logged_in).login.principal.clone();
+        client.principal = principal.clone();
     }
     let mut attached = tally.take_client_id().map(|client_id| clients.attach(info, &principal, &client_id, tally));
     let mut discovery = Discovery::new(broker);
@@ -269,6 +295,7 @@ async fn handle_requests<R: AsyncRead + Unpin>(
         }
 
         let Frame { bytes, mut share } = frame;
+        let first_client_id = client.id.get_or_insert_with(|| client_name(frame::peek_client_id(&bytes).as_ref()));
         let incoming = frame::read_header(bytes);
         if let Some(session) = &mut session {
             if let Ok(Incoming::Request { header, body }) = &incoming
@@ -358,7 +385,7 @@ async fn handle_requests<R: AsyncRead + Unpin>(
                 };
                 connection_meter.end(&meter);
                 tally.on_request(header.api, meter.delay());
-                let refused = |refusal| Ended::Refused { refusal, client_id: client_name(&header) };
+                let refused = |refusal| Ended::Refused { refusal, client_id: client_name(header.client_id.as_ref()) };
                 let answer = answer.map_err(refused)?;
                 let (answer, lease) = budget.attach(answer.ok_or(Ended::OverBudget)?);
                 if let Some(lease) = lease {
@@ -371,7 +398,7 @@ async fn handle_requests<R: AsyncRead + Unpin>(
                 Answer::Frame(response)
             }
             Ok(Incoming::ApiVersionsTooNew { correlation_id }) => Answer::Frame(api_versions::too_new(correlation_id)),
-            Err(error) => return Err(Ended::Refused { refusal: error.into(), client_id: String::new() }),
+            Err(error) => return Err(Ended::Refused { refusal: error.into(), client_id: first_client_id.clone() }),
         };
         frames.on_served();
         drop(share);
@@ -471,9 +498,9 @@ async fn begin(
     }))))
 }
 
-fn client_name(header: &Header) -> String {
+fn client_name(client_id: Option<&StrBytes>) -> String {
     // Bounded, because it goes to the log.
-    header.client_id.as_deref().unwrap_or_default().chars().take(100).collect()
+    client_id.map_or("", |id| id.as_str()).chars().take(100).collect()
 }
 
 fn panic_text(panic: &(dyn std::any::Any + Send)) -> &str {

@@ -35,6 +35,7 @@ const RATES: &[Column] = &[
 /// The second table: what they have done since the brokers started.
 const TOTALS: &[Column] = &[
     CLIENT_ID,
+    USER,
     ADDRESS,
     ("errors", errors),
     ("throttled_ms", |it| json!((it.total.throttled_ms > 0).then_some(it.total.throttled_ms))),
@@ -48,6 +49,7 @@ const TOTALS: &[Column] = &[
 /// The third table: the consumers that name their rack.
 const RACKS: &[Column] = &[
     CLIENT_ID,
+    USER,
     ADDRESS,
     ("rack", |it| json!(it.racks)),
     ("out/s", |it| bytes(it.per_second.bytes_out)),

@@ -36,6 +36,7 @@ pub(crate) enum Kind {
     FailedHandshake,
     TlsOnPlaintext,
     Refused,
+    Closed(Closure),
     Unreachable,
     Denied,
     RejectedRecords,
@@ -43,6 +44,23 @@ pub(crate) enum Kind {
     ConnectionLeak,
     ProducerIdLeak,
     Throttled,
+}
+
+/// Why the broker has closed a connection. Each reason has its own remedy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Closure {
+    TooOld,
+    Unsupported,
+    Malformed,
+    TooLarge,
+    /// A write with `acks=0` has failed.
+    FailedWrite,
+    /// The connection held memory that others needed.
+    Slow,
+    SessionExpired,
+    /// A new connection needed the slot of an idle one.
+    Replaced,
+    BrokerFault,
 }
 
 /// What fails, and for whom.
@@ -118,6 +136,9 @@ impl Kind {
                 "keeps having its connections refused",
                 "`vltava clients` shows who holds or opens the connections. Restart that client, or raise the limit.",
             ),
+            Self::Closed(closure) => {
+                rule("client-connections-closed", (5, 10), "keeps having its connections closed", closure.fix())
+            }
             Self::Unreachable => rule(
                 "client-cannot-reach-broker",
                 (5, 10),
@@ -160,6 +181,42 @@ impl Kind {
                 "stays throttled",
                 "If it should be faster, find its quota with `vltava quotas list`, and raise it.",
             ),
+        }
+    }
+}
+
+impl Closure {
+    const fn fix(self) -> &'static str {
+        match self {
+            Self::TooOld => {
+                "The client is too old, as it is for Kafka 4. Upgrade it, or set the Kafka version that it assumes to \
+                 2.1.0 or later: kafka_version in Telegraf, Version in Sarama."
+            }
+            Self::Unsupported => {
+                "If the client is set to a fixed Kafka version, lower that, or let it ask the broker for its versions."
+            }
+            Self::Malformed => {
+                "Check the client's port and security.protocol, or upgrade it. A health check should only connect, or \
+                 use the HTTP listener."
+            }
+            Self::TooLarge => "Make the client send smaller requests, as with max.request.size, or raise the limit.",
+            Self::FailedWrite => {
+                "These records are lost, and a close is the only error that acks=0 allows. Remove the cause, and set \
+                 acks=all so that the producer sees its errors."
+            }
+            Self::Slow => {
+                "Check the client's network and whether it hangs, lower its fetch.max.bytes or max.request.size, or \
+                 give the broker more memory (vltava.memory.bytes)."
+            }
+            Self::SessionExpired => {
+                "Upgrade to a client that re-authenticates (KIP-368), or raise connections.max.reauth.ms and the \
+                 lifetime of its tokens."
+            }
+            Self::Replaced => {
+                "The broker is at its limit of connections. `vltava clients` shows who holds them. Restart that \
+                 client, or raise the limit."
+            }
+            Self::BrokerFault => "This is a bug in Vltava. Report it with the broker's log.",
         }
     }
 }

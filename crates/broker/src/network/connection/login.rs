@@ -92,7 +92,7 @@ impl Session {
         let (principal, mechanism) = (self.login.principal.as_str(), self.login.mechanism.name());
         info!(target: AUDIT, principal, peer = %info.peer, listener = info.listener, mechanism, "session expired");
         broker.logins.count(&info.listener, Some(self.login.mechanism), LoginOutcome::Expired);
-        Err(Ended::NotLoggedIn)
+        Err(Ended::SessionExpired)
     }
 }
 

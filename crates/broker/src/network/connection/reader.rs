@@ -103,6 +103,12 @@ impl ReadError {
     pub(super) const fn is_tls_handshake(&self) -> bool {
         matches!(self, Self::TooLarge { length, .. } if *length >> 16 == 0x1603)
     }
+
+    /// Whether the length is really the start of a line of text, such as `GET `.
+    pub(super) fn is_text(&self) -> bool {
+        let Self::TooLarge { length, .. } = self else { return false };
+        (*length as u32).to_be_bytes().iter().all(|byte| matches!(byte, b' '..=b'~'))
+    }
 }
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
