@@ -3,6 +3,7 @@
 import json
 import re
 import struct
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -50,9 +51,20 @@ def test_the_biggest_topic_comes_first(shell):
 
 
 def test_the_slowest_group_comes_first(shell):
-    lags = [(row[0], row[-1]) for row in table(shell, "groups list --sort -lag")[1:]]
+    lags = [(row[0], row[-2]) for row in table(shell, "groups list --sort -lag")[1:]]
     assert lags == [("of-t9", "40"), ("of-t100", "10"), ("jobs", "5"), ("of-t10", "2")]
     assert [row["partition"] for row in shell.rows("groups describe of-t9 --filter lag=0")] == [1]
+
+
+def test_the_lag_in_time_is_the_age_of_the_oldest_unread_record(shell):
+    started = time.time()
+    [listed] = shell.rows("groups list --filter group=of-t10 --sort time_lag")
+    behind, idle = shell.rows("groups describe of-t10 --sort partition")
+    first = json.loads(shell.run("consume t10 --partition 0 --from earliest --max 1 --output json").stdout)
+    for row in (listed, behind):
+        assert int(started * 1000) <= first["timestamp"] + row["time_lag_ms"] <= time.time() * 1000
+    assert idle["time_lag_ms"] == 0
+    assert table(shell, "groups list")[0][-1] == table(shell, "groups describe of-t10")[0][-1] == "TIME LAG"
 
 
 def test_json_gains_a_column_only_on_request(shell):

@@ -71,18 +71,15 @@ impl Group {
         Ok(self.rows_with_lag(&progress, &lags))
     }
 
-    /// As [`Group::lags`], with what retention takes. What the user may not see, or a leader does not say, is unknown.
+    /// As [`Group::lags`], with the lag in time and what retention takes. What the user may not see, or a leader does not
+    /// say, is unknown.
     pub async fn outlooks(&self, admin: &mut Admin, name: &str) -> Result<Vec<(Row, Lag, Outlook)>, AdminError> {
         let (progress, mut lags) = self.measure(admin, name).await?;
         let logs = timeout(admin.time_left() / 2, read_logs(admin, &progress, &lags)).await;
         let logs = logs.ok().and_then(Result::ok).unwrap_or_default();
-        if let Progress::Committed(offsets) = &progress {
-            let mut limited = offsets.clone();
-            limited.retain(|it, _| logs.get(it).and_then(|log| log.retention).is_some_and(|it| it.has_limit()));
-            // These fetches grow with the partitions that are behind, so they get only a part of the time.
-            let limit = admin.time_left() / 3;
-            lags.fetch(admin, &Progress::Committed(limited), true, limit).await;
-        }
+        // These fetches grow with the partitions that are behind, so they get only a part of the time.
+        let limit = admin.time_left() / 3;
+        lags.fetch(admin, &progress, true, limit).await;
         let with_outlook = |(row, lag): (Row, Lag)| {
             let outlook = outlook(&row, lag, &progress, &logs);
             (row, lag, outlook)

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use vltava_client::admin::{LATEST, Partition, ShareOffsets};
 use vltava_client::{Admin, AdminError, ApiError, ClientError};
 use vltava_host::clock;
@@ -30,10 +30,27 @@ pub struct Reader {
     pub state: String,
     /// In records.
     pub lag: Option<i64>,
+    /// The age of its oldest unread record. Only [`lags_with_time`] fetches what that needs.
+    pub lag_ms: Option<i64>,
 }
 
 /// With a `topic`, only the groups that have offsets in it, and their lag there. Takes at most `limit`.
 pub async fn lags(admin: &mut Admin, topic: Option<&str>, limit: Duration) -> Result<Overview, AdminError> {
+    measure(admin, topic, false, limit).await
+}
+
+/// As [`lags`], and fetches each group's first unread records for at most half of `limit`.
+pub async fn lags_with_time(admin: &mut Admin, topic: Option<&str>, limit: Duration) -> Result<Overview, AdminError> {
+    measure(admin, topic, true, limit).await
+}
+
+async fn measure(
+    admin: &mut Admin,
+    topic: Option<&str>,
+    with_time: bool,
+    limit: Duration,
+) -> Result<Overview, AdminError> {
+    let deadline = Instant::now() + limit;
     let brokers = admin.describe_cluster(false).await?.brokers;
     let listings = Vec::from_iter(brokers.iter().map(|broker| {
         let (id, admin) = (broker.broker_id, admin.fork());
@@ -54,7 +71,14 @@ pub async fn lags(admin: &mut Admin, topic: Option<&str>, limit: Duration) -> Re
     let mut lags = read_ends(admin, &partitions, limit / 3, &mut gaps).await?;
     groups.iter().for_each(|(.., progress)| lags.add(progress, false, &RecordTimes::default()));
     lags.fetch_planned(admin, limit / 6).await;
-    let with_lag = |(name, reader, progress)| (name, Reader { lag: lags.total(&progress, None).records, ..reader });
+    if with_time {
+        groups.iter().for_each(|(.., progress)| lags.add(progress, true, &RecordTimes::default()));
+        lags.fetch_planned(admin, deadline.saturating_duration_since(Instant::now()).min(limit / 2)).await;
+    }
+    let with_lag = |(name, reader, progress)| {
+        let lag = lags.total(&progress, None);
+        (name, Reader { lag: lag.records, lag_ms: lag.millis, ..reader })
+    };
     Ok(Overview { groups: groups.into_iter().map(with_lag).collect(), gaps })
 }
 
@@ -102,7 +126,8 @@ async fn coordinated_by(
             progress.retain_topics(&BTreeSet::from([topic]));
         }
         if let Some(group) = listed.get(name.as_str()).filter(|_| !progress.partitions().is_empty()) {
-            let reader = Reader { kind: Kind::of(group), state: group.group_state.to_string(), lag: None };
+            let reader =
+                Reader { kind: Kind::of(group), state: group.group_state.to_string(), lag: None, lag_ms: None };
             groups.push((name, reader, progress));
         }
     }

@@ -26,7 +26,7 @@ use crate::time_limit::restart_if_answered;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// List groups with their lag.
+    /// List groups with their lag, in records and in time.
     List {
         #[command(flatten)]
         common: Listing,
@@ -66,11 +66,16 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
             let mut admin = common.admin(console).await?;
             let probe = Probe::new(&mut admin, "list groups").await?;
             let groups = probe.watch(admin.list_groups(&[], &[])).await?;
-            let readers = match common.time_for("lag", &admin) {
-                Some(limit) => Some(readers(&mut admin, None, limit, console).await?.0),
+            let time_limit = ["time_lag", "time_lag_ms"].map(|name| common.time_for(name, &admin)).into_iter().max();
+            let time_limit = time_limit.flatten();
+            let with_time = time_limit.is_some();
+            let readers = match common.time_for("lag", &admin).max(time_limit) {
+                Some(limit) => Some(readers(&mut admin, None, with_time, limit, console).await?.0),
                 None => None,
             };
-            common.show(&list(&groups, readers.as_ref()), console)
+            common.show(&list(&groups, readers.as_ref(), with_time), console)?;
+            let lags = readers.iter().flat_map(BTreeMap::values).filter(|_| with_time);
+            explain_unknown_times(lags.map(|it| Lag { records: it.lag, millis: it.lag_ms }), console)
         }
         Command::Describe { common, group } => {
             let mut admin = common.admin(console).await?;
@@ -91,6 +96,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
                 ))?;
             }
             common.show(&offsets(&rows, common.output), console)?;
+            explain_unknown_times(rows.iter().map(|(_, lag, _)| *lag), console)?;
             explain(&mut admin, &group, &common, console).await
         }
         Command::Members { common, group } => {
@@ -118,6 +124,16 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
 
 async fn describe(admin: &mut Admin, group: &str) -> anyhow::Result<Group> {
     Group::describe(admin, group).await.map_err(cannot(format!("describe {group}")))
+}
+
+fn explain_unknown_times(mut lags: impl Iterator<Item = Lag>, console: &mut Console<'_>) -> Outcome {
+    if lags.any(|lag| lag.records > Some(0) && lag.millis.is_none()) {
+        console.complain(
+            "note: a time lag is unknown: it needs Read on the topic, a first unread record that still exists, and \
+             time to fetch that",
+        )?;
+    }
+    Ok(())
 }
 
 /// Follows the table of `vltava queues describe` too. It goes to standard error, because scripts read that table.
@@ -151,10 +167,15 @@ pub(super) async fn explain(admin: &mut Admin, group: &str, common: &Common, con
 pub(super) async fn readers(
     admin: &mut Admin,
     topic: Option<&str>,
+    with_time: bool,
     limit: Duration,
     console: &mut Console<'_>,
 ) -> anyhow::Result<(BTreeMap<String, Reader>, bool)> {
-    let (groups, gaps) = match Box::pin(overview::lags(admin, topic, limit)).await {
+    let measured = match with_time {
+        true => Box::pin(overview::lags_with_time(admin, topic, limit)).await,
+        false => Box::pin(overview::lags(admin, topic, limit)).await,
+    };
+    let (groups, gaps) = match measured {
         Ok(overview) => (overview.groups, overview.gaps),
         Err(error) => (BTreeMap::new(), vec![format!("no offsets of groups: {error}")]),
     };
@@ -162,25 +183,40 @@ pub(super) async fn readers(
     Ok((groups, gaps.is_empty()))
 }
 
-fn list(groups: &[ListedGroup], readers: Option<&BTreeMap<String, Reader>>) -> Report {
-    let mut report =
-        Report::new(&[&["group", "state", "type", "protocol"][..], readers.map(|_| "lag").as_slice()].concat());
+fn list(groups: &[ListedGroup], readers: Option<&BTreeMap<String, Reader>>, with_time: bool) -> Report {
+    let mut columns = vec!["group", "state", "type", "protocol"];
+    columns.extend(readers.map(|_| "lag"));
+    columns.extend(with_time.then_some("time_lag_ms"));
+    let mut report = Report::new(&columns);
     for group in groups {
         let text = |text: &str| if text.is_empty() { Value::Null } else { json!(text) };
         let (state, kind, protocol) = (&group.group_state, &group.group_type, &group.protocol_type);
         let mut row = vec![text(&group.group_id), text(state), text(kind), text(protocol)];
-        row.extend(readers.map(|all| json!(all.get(group.group_id.as_str()).and_then(|reader| reader.lag))));
+        let reader = readers.and_then(|all| all.get(group.group_id.as_str()));
+        row.extend(readers.map(|_| json!(reader.and_then(|reader| reader.lag))));
+        row.extend(with_time.then(|| json!(reader.and_then(|reader| reader.lag_ms))));
         report.push(row);
     }
     report
 }
 
 fn offsets(rows: &[(Row, Lag, Outlook)], format: Format) -> Report {
-    let columns =
-        ["topic", "partition", "offset", "log_end_offset", "lag", "consumer", "host", "missed", "expires_in_seconds"];
+    const EXPIRY_COLUMN: usize = 8;
+    let columns = [
+        "topic",
+        "partition",
+        "offset",
+        "log_end_offset",
+        "lag",
+        "consumer",
+        "host",
+        "missed",
+        "expires_in_seconds",
+        "time_lag_ms",
+    ];
     let mut report = Report::new(&columns)
         .with_alarm(|name, value| name == "missed" && value.as_i64() > Some(0))
-        .with_text(|name, row| match row.last()?.as_u64().filter(|_| name == "expires_in_seconds")? {
+        .with_text(|name, row| match row[EXPIRY_COLUMN].as_u64().filter(|_| name == "expires_in_seconds")? {
             0 => Some("now".to_owned()),
             seconds => Some(HumanDuration(Duration::from_secs(seconds)).to_string()),
         });
@@ -202,6 +238,7 @@ fn offsets(rows: &[(Row, Lag, Outlook)], format: Format) -> Report {
             json!(row.host),
             json!(outlook.missed),
             expiry,
+            json!(lag.millis),
         ]);
     }
     report
@@ -238,13 +275,15 @@ mod tests {
             log_end_offset: Some(12),
             ..Row::default()
         };
-        let (lag, outlook) =
-            (Lag { records: Some(7), millis: None }, Outlook { missed: Some(0), expiry: Expiry::InMs(10_800_000) });
+        let (lag, outlook) = (
+            Lag { records: Some(7), millis: Some(90_000) },
+            Outlook { missed: Some(0), expiry: Expiry::InMs(10_800_000) },
+        );
         let rows = [(row(0, Some(5)), lag, outlook), (row(1, None), Lag::default(), Outlook::default())];
         expect![[r#"
-            TOPIC  PARTITION  OFFSET  LOG END OFFSET  LAG  CONSUMER  HOST  MISSED  EXPIRES IN
-            t              0       5              12    7         -     -       0     3 hours
-            t              1       -              12    -         -     -       -           -
+            TOPIC  PARTITION  OFFSET  LOG END OFFSET  LAG  CONSUMER  HOST  MISSED  EXPIRES IN  TIME LAG
+            t              0       5              12    7         -     -       0     3 hours     1m30s
+            t              1       -              12    -         -     -       -           -         -
         "#]]
         .assert_eq(&offsets(&rows, Format::Table).show(Format::Table, false));
     }

@@ -40,7 +40,7 @@ pub async fn run(Arguments { topic, common }: Arguments, console: &mut Console<'
     };
     let sizes = Sizes::on_leaders(&admin, &found, admin.time_left() / 4, true, console).await?;
     let limit = admin.time_left() / 2;
-    let (readers, has_all_readers) = readers(&mut admin, Some(&topic), limit, console).await?;
+    let (readers, has_all_readers) = readers(&mut admin, Some(&topic), false, limit, console).await?;
     let readers = readers_report(&readers);
     let readers_outcome = if has_all_readers { Ok(()) } else { Err(anyhow!("the readers of {topic} are incomplete")) };
     let (offsets, offsets_outcome) = match offsets(&mut admin, &found).await {
