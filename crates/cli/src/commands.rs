@@ -15,6 +15,7 @@ mod events;
 mod export;
 mod features;
 mod groups;
+mod history;
 mod listing;
 mod mirror;
 mod moves;
@@ -121,6 +122,8 @@ pub enum Command {
     Doctor(doctor::Arguments),
     /// Show what has happened and why: elections, rebalances, changes and denials, from all nodes.
     Events(events::Arguments),
+    /// Chart the past week's traffic, latency and lag, for the cluster, a broker, a topic, a group or the clients.
+    History(history::Arguments),
     /// Show who uses the cluster or a topic, the noisiest client first.
     Clients(clients::Arguments),
     /// Show the log directories of brokers and the replicas in them.
@@ -175,6 +178,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> u8 {
             Err(error) => Err(error),
         },
         Command::Events(arguments) => events::run(arguments, console).await,
+        Command::History(arguments) => Box::pin(history::run(arguments, console)).await,
         Command::Clients(arguments) => clients::run(arguments, console).await,
         Command::LogDirs(arguments) => partitions::log_dirs(arguments, console).await,
         Command::Producers(arguments) => partitions::producers(arguments, console).await,

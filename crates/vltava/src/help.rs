@@ -8,7 +8,7 @@ const TASKS: [(&str, &[&str]); 9] = [
     ("Topics and records", &["topics", "produce", "consume", "purge", "offsets", "schemas", "schema-registry", "perf"]),
     ("Applications", &["groups", "queues", "streams", "transactions", "producers", "clients"]),
     ("Configs and access", &["configs", "users", "acls", "quotas", "apply", "export"]),
-    ("Find problems", &["doctor", "health", "events", "log-dirs", "log", "set-aside"]),
+    ("Find problems", &["doctor", "health", "events", "history", "log-dirs", "log", "set-aside"]),
     ("Operate a cluster", &["brokers", "balancer", "reassign", "elect", "quorum", "features"]),
     ("Migrate and restore", &["import-kafka", "return-to-kafka", "mirror", "restore", "store"]),
     ("Connect", &["connect", "connect-standalone", "connect-distributed"]),

@@ -1,6 +1,6 @@
 //! `vltava events`: what has happened in the cluster, and why.
 
-mod period;
+pub(super) mod period;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
