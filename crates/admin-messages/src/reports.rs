@@ -83,11 +83,14 @@ pub struct Problem {
     pub text: String,
     /// What to do, in sentences.
     pub fix: String,
+    /// The commands that `fix` introduces: the arguments of `vltava`, without those of the connection.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub commands: Vec<Vec<String>>,
 }
 
 impl Problem {
     pub fn warning(text: impl Into<String>, fix: impl Into<String>) -> Self {
-        Self { is_critical: false, text: text.into(), fix: fix.into() }
+        Self { is_critical: false, text: text.into(), fix: fix.into(), commands: vec![] }
     }
 
     pub fn critical(text: impl Into<String>, fix: impl Into<String>) -> Self {

@@ -5,10 +5,14 @@
 
 pub mod lag;
 mod losses;
+#[doc(hidden)]
+pub mod readers;
 pub(crate) mod settings;
 mod shares;
 mod streams;
 mod troubles;
+mod visits;
+mod watcher;
 
 use std::sync::{Arc, Weak};
 

@@ -60,7 +60,7 @@ pub use consumer::{
     Assignor, ClusterSnapshot, ClusterSource, ConsumerGroupConfig, GroupTimings, MigrationPolicy, TopicFilter, Topics,
     is_valid_pattern,
 };
-pub use consumption::Consumption;
+pub use consumption::{Assignee, Consumption};
 pub use explain::{Blocker, GroupTrouble, Repetition};
 use explain::{History, Observation};
 use offset_expiry::OffsetExpiry;
@@ -259,6 +259,7 @@ pub struct GroupCoordinator {
     timers: Timers,
     history: History,
     observation: Option<Observation>,
+    loaded_at: Option<TimestampMs>,
 }
 
 impl GroupCoordinator {
@@ -365,6 +366,7 @@ impl Coordinator for GroupCoordinator {
             .iter()
             .map(|(group_id, stored)| (group_id.clone(), ClassicGroup::from_stored(group_id, stored)))
             .collect();
+        self.loaded_at = Some(now.wall_clock);
         self.observe_load(now);
         self.schedule_retention(now);
         self.restart_consumer_sessions(now);

@@ -37,6 +37,13 @@ impl LateBroker {
         })
     }
 
+    pub fn readers_handler(self: Arc<Self>) -> vltava_peer::readers::Handler {
+        Box::new(move |request| {
+            let broker = self.get();
+            Box::pin(async move { vltava_broker::groups::readers::describe(broker?, request).await })
+        })
+    }
+
     fn get(&self) -> Result<Arc<Broker>, CallError> {
         self.broker.get().and_then(Weak::upgrade).ok_or_else(|| CallError::Refused("no broker runs here".to_owned()))
     }

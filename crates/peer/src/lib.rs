@@ -33,6 +33,8 @@ pub mod pacer;
 pub mod positions;
 pub mod promises;
 pub mod raft;
+#[doc(hidden)]
+pub mod readers;
 pub mod registry;
 pub mod replica;
 pub mod reports;

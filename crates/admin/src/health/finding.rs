@@ -1,6 +1,7 @@
 //! One entry of the doctor's list.
 
 use super::facts::Check;
+use super::production::Item;
 use crate::remedies::Remedy;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -12,6 +13,8 @@ pub struct Finding {
     pub fix: String,
     /// The arguments of `vltava`, without those of the connection.
     pub command: Option<Vec<String>>,
+    /// Those to run before `command`.
+    pub earlier_commands: Vec<Vec<String>>,
     /// What `fix` says, for a finding about a partition or a node that does not serve.
     pub remedy: Option<Remedy>,
 }
@@ -30,7 +33,8 @@ pub enum Severity {
 
 impl Finding {
     pub fn new(severity: Severity, check: Check, problem: impl Into<String>, fix: impl Into<String>) -> Self {
-        Self { severity, check, problem: problem.into(), fix: fix.into(), command: None, remedy: None }
+        let (problem, fix) = (problem.into(), fix.into());
+        Self { severity, check, problem, fix, command: None, earlier_commands: vec![], remedy: None }
     }
 
     pub fn critical(check: Check, problem: impl Into<String>, fix: impl Into<String>) -> Self {
@@ -50,6 +54,11 @@ impl Finding {
         self
     }
 
+    pub(super) fn with_commands(self, commands: &[Vec<String>]) -> Self {
+        let mut earlier_commands = Vec::from_iter(commands.iter().filter(|words| !words.is_empty()).cloned());
+        Self { command: earlier_commands.pop(), earlier_commands, ..self }
+    }
+
     /// Adds positional arguments to the command. Their names may look like options.
     pub fn with_operands(mut self, operands: impl IntoIterator<Item = impl ToString>) -> Self {
         let operands: Vec<String> = operands.into_iter().map(|operand| operand.to_string()).collect();
@@ -59,9 +68,9 @@ impl Finding {
         self
     }
 
-    /// A command line for a shell.
+    /// The commands for a shell, each on a line.
     pub fn command_line(&self, connection: &[String]) -> Option<String> {
-        Some(command_line(self.command.clone()?, connection))
+        Item::from(self).command_line(connection)
     }
 }
 

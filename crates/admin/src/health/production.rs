@@ -32,6 +32,8 @@ pub struct Item {
     pub fix: String,
     /// As [`Finding::command`].
     pub command: Option<Vec<String>>,
+    /// As [`Finding::earlier_commands`].
+    pub earlier_commands: Vec<Vec<String>>,
 }
 
 /// In a fixed order. Empty without a connection.
@@ -59,11 +61,22 @@ pub fn checklist(facts: &Facts) -> Vec<Item> {
 impl Item {
     /// As [`Finding::command_line`].
     pub fn command_line(&self, connection: &[String]) -> Option<String> {
-        Some(command_line(self.command.clone()?, connection))
+        self.command.is_some().then(|| self.command_lines(connection).join("\n"))
+    }
+
+    pub fn command_lines(&self, connection: &[String]) -> Vec<String> {
+        self.earlier_commands.iter().chain(&self.command).map(|words| command_line(words.clone(), connection)).collect()
     }
 
     fn pass(text: impl Into<String>) -> Self {
-        Self { severity: None, check: "", text: text.into(), fix: String::new(), command: None }
+        Self {
+            severity: None,
+            check: "",
+            text: text.into(),
+            fix: String::new(),
+            command: None,
+            earlier_commands: vec![],
+        }
     }
 
     fn warning(text: impl Into<String>, fix: impl Into<String>) -> Self {
@@ -86,8 +99,8 @@ impl Item {
 
 impl From<&Finding> for Item {
     fn from(finding: &Finding) -> Self {
-        let Finding { severity, check, problem, fix, command, .. } = finding.clone();
-        Self { severity: Some(severity), check: check.name(), text: problem, fix, command }
+        let Finding { severity, check, problem, fix, command, earlier_commands, .. } = finding.clone();
+        Self { severity: Some(severity), check: check.name(), text: problem, fix, command, earlier_commands }
     }
 }
 

@@ -15,6 +15,7 @@ use smallvec::SmallVec;
 use tokio::time::Instant;
 use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_host::{clock, random};
+use vltava_peer::readers::Client;
 use vltava_protocol::fetch_frame::{Part, encode_fetch_response};
 use vltava_protocol::frame::Header;
 use vltava_protocol::make;
@@ -22,7 +23,7 @@ use vltava_protocol::messages::fetch_response::{
     EpochEndOffset, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
 };
 use vltava_protocol::messages::{FetchRequest, FetchResponse, WireId as _};
-use vltava_types::{ErrorCode, LeaderEpoch, TopicId};
+use vltava_types::{ErrorCode, LeaderEpoch, TimestampMs, TopicId};
 
 use crate::api::configs::config_resources::configs;
 use crate::api::request::access::{Access, AccessContext};
@@ -34,6 +35,7 @@ use crate::config::ReplicaSelector;
 use crate::fetch::sessions::{
     ImageIdentity, PartitionKey, PartitionUpdate, Plan, PlanKind, Position, SessionRequest, TopicKey, View,
 };
+use crate::metrics::clients::printable;
 use crate::metrics::{TopicCounter, TopicCounts};
 use crate::partition::Isolation;
 use crate::quotas::Meter;
@@ -137,7 +139,18 @@ async fn handle(context: &AccessContext<'_>, request: FetchRequest, allowance: O
         return throttled(&plan);
     }
     count(context, &targets, &plan.take_request_counts());
+    note_positions(context, &targets, now);
     respond(context, &limits, &plan, &targets)
+}
+
+fn note_positions(context: &AccessContext<'_>, targets: &[Target], now: TimestampMs) {
+    let Some(tally) = context.meter.tally() else { return };
+    let client = || Client {
+        id: printable(context.client_id.unwrap_or_default()),
+        address: context.connection.peer.ip().to_canonical().to_string(),
+    };
+    let fetched = targets.iter().filter_map(Target::delivered);
+    context.broker.group_lags.watcher.fetches.on_fetch(tally, client, fetched, now.value());
 }
 
 /// A response without partitions. The session has the new positions, and reports what has changed in its next response.

@@ -133,6 +133,9 @@ async fn fetch(
                     partition.committed_leader_epoch = LeaderEpoch::NONE.value();
                 }
             }
+            if asked.topics.is_some() {
+                context.broker.group_lags.watcher.visits.on_offset_fetch(context, &group);
+            }
             if let Some(repeated) = repeated.filter(|_| group.error_code == ErrorCode::None.code()) {
                 group.topics = restore_repeats(&repeated, &group.topics);
             }

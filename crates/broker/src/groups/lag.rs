@@ -1,4 +1,5 @@
-//! Computes consumer lag, in records and in seconds, for the metrics. The same polls find missed records.
+//! Computes consumer lag, in records and in seconds, for the metrics. The same polls find missed records, and
+//! feed the findings about groups.
 //!
 //! Lag is reported for every offset committed to a local coordinator, even if its group is empty: a stopped consumer is
 //! the case that matters most. The coordinator has the committed offsets and the partition leaders have the logs, so
@@ -12,6 +13,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use vltava_coordinator::group::{CommittedOffset, Consumption};
+use vltava_history::findings::Finding;
 use vltava_host::{clock, events, task};
 use vltava_metadata::ClusterImage;
 use vltava_metadata::configs::Configs;
@@ -19,6 +21,7 @@ use vltava_peer::positions::{LagInfo, Position};
 use vltava_types::{Offset, TimestampMs, TopicPartition};
 
 use super::losses::{LogStarts, Losses};
+use super::watcher::{self, Watcher};
 use crate::Broker;
 use crate::metrics::group_series::{Liveness, poll_interval, with_partition_series};
 
@@ -31,6 +34,8 @@ pub struct GroupLags {
     latest: Mutex<Arc<Lags>>,
     topics: Mutex<Arc<[TopicLag]>>,
     streams_groups: Mutex<BTreeMap<&'static str, usize>>,
+    polled_at: Mutex<Option<TimestampMs>>,
+    pub(crate) watcher: Watcher,
 }
 
 /// The lag of the groups whose coordinator is here.
@@ -62,6 +67,10 @@ impl PartitionLag {
     #[must_use]
     pub fn records(&self) -> i64 {
         (self.info.high_watermark.value() - self.committed.offset.value()).max(0)
+    }
+
+    pub(super) const fn high_watermark(&self) -> Offset {
+        self.info.high_watermark
     }
 
     /// The age of the oldest record that the group has not consumed. Zero if there is no such record, and `None` if it
@@ -119,6 +128,18 @@ impl GroupLags {
         Arc::clone(&self.latest.lock())
     }
 
+    /// What is wrong with the groups whose coordinator is here. `now_ms` is the wall clock.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn findings(&self, now_ms: i64) -> Vec<Finding> {
+        self.watcher.findings(now_ms)
+    }
+
+    /// When the offsets of [`GroupLags::topics`] were read.
+    pub(crate) fn polled_at(&self) -> TimestampMs {
+        self.polled_at.lock().unwrap_or(TimestampMs::NONE)
+    }
+
     /// The number of streams groups in each state whose coordinator is here.
     #[must_use]
     pub fn streams_groups(&self) -> Vec<(&'static str, usize)> {
@@ -140,12 +161,13 @@ pub(crate) async fn refresh_periodically(broker: Weak<Broker>) {
 
 /// Publishes the lags, and returns all of them. With many offsets, the computations would stall the runtime's other tasks.
 async fn poll(broker: Arc<Broker>, previous: Lags, losses: Losses) -> (Lags, Losses) {
+    let visited = broker.group_lags.watcher.take_visits(&broker.image());
     let (groups, image, now) = (broker.groups.consumption().await, broker.image(), clock::now());
     let (plan, groups, image) = task::blocking(move || (Plan::new(&groups, &image, &previous), groups, image)).await;
     let positions: Vec<_> = plan.entries.iter().map(|entry| entry.position).collect();
     let responses = broker.replicas.ask_leaders_with_log_starts(&image, &positions).await;
     let publisher = Arc::clone(&broker);
-    let (all, starts, losses, (unconfirmed, suspected)) = task::blocking(move || {
+    let (all, groups, starts, losses, (unconfirmed, suspected)) = task::blocking(move || {
         let configs = Configs { image: &image, broker_id: publisher.node_id, properties: &publisher.config.properties };
         let starts = plan.log_starts(&responses, &configs);
         let all = plan.into_lags(&responses.into_iter().map(|(index, (info, _))| (index, info)).collect());
@@ -153,10 +175,12 @@ async fn poll(broker: Arc<Broker>, previous: Lags, losses: Losses) -> (Lags, Los
         let (limited, topics) = (Arc::new(all.limited(&liveness)), all.by_topic());
         *publisher.group_lags.latest.lock() = limited;
         *publisher.group_lags.topics.lock() = topics;
+        *publisher.group_lags.polled_at.lock() = Some(now);
         let found = losses.after(&groups, &starts, now);
-        (all, starts, losses, found)
+        (all, groups, starts, losses, found)
     })
     .await;
+    let all = watcher::follow(&broker, groups, all, visited).await;
     if suspected.is_empty() {
         return (all, unconfirmed);
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use vltava_coordinator::group::ShareOffset;
+use vltava_host::clock;
 use vltava_peer::positions::MAX_POSITIONS;
 use vltava_protocol::share::ShareDetails;
 use vltava_types::share::{LeaderQuery, LeaderReport};
@@ -30,6 +31,16 @@ pub struct Progress {
     pub unknown: usize,
     /// For every group and topic: the timestamp of the oldest unfinished record, if there is one.
     pub oldest_by_topic: BTreeMap<(String, TopicId), Option<TimestampMs>>,
+    /// For every group and topic, as of the poll.
+    pub(crate) lag_by_topic: BTreeMap<(String, TopicId), TopicLag>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct TopicLag {
+    /// The unfinished records.
+    pub records: i64,
+    /// Of the oldest one.
+    pub age_ms: Option<i64>,
 }
 
 /// One share partition in the latest poll.
@@ -54,7 +65,7 @@ pub(crate) async fn refresh_periodically(broker: Weak<Broker>) {
             let listed = broker.groups.list_groups(vec!["Stable".to_owned()], vec!["share".to_owned()]).await;
             live.extend(listed.into_iter().flatten().map(|group| group.group_id.as_str().to_owned()));
         }
-        *broker.shares.progress.lock() = Arc::new(Progress::new(&all, unknown, &live));
+        *broker.shares.progress.lock() = Arc::new(Progress::new(&all, unknown, &live, clock::now()));
     }
 }
 
@@ -81,7 +92,7 @@ async fn poll(broker: &Arc<Broker>, mut previous: Partitions) -> (Partitions, us
 }
 
 impl Progress {
-    fn new(all: &Partitions, unknown: usize, live: &BTreeSet<String>) -> Self {
+    fn new(all: &Partitions, unknown: usize, live: &BTreeSet<String>, now: TimestampMs) -> Self {
         let liveness =
             |group_id: &str| if live.contains(group_id) { Liveness::HasMembers } else { Liveness::Abandoned };
         let chosen = choose_for_series(all.keys().map(|(group_id, _)| group_id.as_str()), liveness);
@@ -89,6 +100,9 @@ impl Progress {
         for ((group_id, id), Polled { start_offset, details, is_stale }) in all {
             let oldest = progress.oldest_by_topic.entry((group_id.clone(), id.topic_id)).or_default();
             *oldest = oldest.iter().copied().chain(details.oldest_timestamp).min();
+            let lag = progress.lag_by_topic.entry((group_id.clone(), id.topic_id)).or_default();
+            lag.records = lag.records.saturating_add(details.lag());
+            lag.age_ms = oldest.map(|written| now.value().saturating_sub(written.value()).max(0));
             let has_series = chosen.contains(group_id.as_str()) || details.pending_dead_letters > 0;
             if has_series {
                 progress.partitions.insert((group_id.clone(), *id), (*start_offset, details.clone()));
@@ -167,7 +181,8 @@ mod tests {
             let details = &mut all.get_mut(&key("abandoned", index)).expect("a partition").details;
             (details.oldest_timestamp, details.pending_dead_letters) = (Some(TimestampMs(written)), dead_letters);
         }
-        let progress = Progress::new(&all, 0, &BTreeSet::from(["live".to_owned()]));
+        let progress = Progress::new(&all, 0, &BTreeSet::from(["live".to_owned()]), TimestampMs(1000));
+        assert_eq!(Vec::from_iter(progress.lag_by_topic.values().map(|lag| lag.age_ms)), [Some(600), None]);
         assert_eq!(Vec::from_iter(progress.partitions.into_keys()), [key("abandoned", 7), key("live", 0)]);
         assert_eq!(Vec::from_iter(progress.oldest_by_topic.into_values()), [Some(TimestampMs(400)), None]);
         assert_eq!(progress.unknown, 4_999);

@@ -122,7 +122,7 @@ fn text(items: &[Item], connection: &[String], colours: bool) -> String {
         if item.severity.is_some() {
             let _ = writeln!(text, "          {}", plain(&item.fix));
         }
-        if let Some(command) = item.command_line(connection) {
+        for command in item.command_lines(connection) {
             let _ = writeln!(text, "          $ {}", plain(&command));
         }
     }
@@ -132,7 +132,7 @@ fn text(items: &[Item], connection: &[String], colours: bool) -> String {
 const fn closing(worst: Option<Severity>, verdict: &Verdict) -> &'static str {
     match worst {
         Some(_) => "",
-        None if verdict.has_client_notes => "No problem found in the cluster, but clients are in trouble.\n",
+        None if verdict.has_client_notes => "No problem found in the cluster, but the notes name trouble.\n",
         None if verdict.has_denials => "No problem found.\n",
         None => "No problem found. All checks ran.\n",
     }

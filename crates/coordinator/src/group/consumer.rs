@@ -43,6 +43,7 @@ pub use config::{
     ClusterSnapshot, ClusterSource, ConsumerGroupConfig, GroupTimings, MigrationPolicy, TopicFilter, Topics,
 };
 use draft::Draft;
+pub(super) use embedded::assigned_partitions;
 pub use patterns::is_valid_pattern;
 use state::ConsumerGroup;
 

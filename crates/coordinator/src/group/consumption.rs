@@ -1,8 +1,15 @@
-//! Lists what each group consumes, for the lag metrics.
+//! Lists what each group consumes, for the lag metrics and the findings about groups.
 
-use vltava_types::TimestampMs;
+use std::collections::BTreeSet;
 
-use super::{CommittedOffset, GroupCoordinator};
+use vltava_types::{TimestampMs, TopicPartition};
+
+use super::classic::ClassicGroup;
+use super::consumer::assigned_partitions;
+use super::{CommittedOffset, GroupCoordinator, Topics};
+
+/// The assignor of Kafka Streams in a classic group.
+const STREAMS_PROTOCOL: &str = "stream";
 
 /// The committed offsets of one group, and its signs of life.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,15 +23,37 @@ pub struct Consumption {
     pub offsets: Vec<CommittedOffset>,
     /// The topics with offsets that none of its members reads any more. Empty without members.
     pub unsubscribed_topics: Vec<String>,
+    pub members: Vec<Assignee>,
+    /// Whether consumers have ever joined it. Otherwise its clients assign partitions themselves.
+    pub has_had_members: bool,
+    /// Whether it is an application of Kafka Streams, with either protocol.
+    pub is_streams: bool,
+    /// Whether one of its offsets was committed before this coordinator took over.
+    pub is_inherited: bool,
+}
+
+/// A member, and the partitions that it may be consuming.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Assignee {
+    pub member_id: String,
+    pub client_id: String,
+    /// In Kafka's format: a slash and the address.
+    pub client_host: String,
+    pub partitions: Vec<TopicPartition>,
 }
 
 impl GroupCoordinator {
-    /// Every group that has committed offsets.
+    /// Every group that has committed offsets, or that consumers have joined.
     pub(super) fn consumption(&self) -> Vec<Consumption> {
-        self.replicated.offsets.keys().map(|group_id| self.consumption_of(group_id)).collect()
+        let classic = self.live.iter().filter(|(_, group)| group.uses_consumer_protocol()).map(|(id, _)| id);
+        let joined = classic.chain(self.consumers.ids()).chain(self.streams.ids());
+        let group_ids = BTreeSet::from_iter(joined.chain(self.replicated.offsets.keys()));
+        let cluster = (self.consumers.cluster)();
+        group_ids.into_iter().map(|group_id| self.consumption_of(group_id, &cluster.topics)).collect()
     }
 
-    fn consumption_of(&self, group_id: &str) -> Consumption {
+    fn consumption_of(&self, group_id: &str, known_topics: &Topics) -> Consumption {
         let has_members = match self.live.get(group_id) {
             Some(group) => !group.members.is_empty(),
             None => self.epoch_group(group_id).is_some_and(|group| !group.is_empty()),
@@ -36,9 +65,20 @@ impl GroupCoordinator {
         };
         let unsubscribed = topics.clone().map(|(topic, _)| topic).filter(|topic| has_members && !is_subscribed(topic));
         let values = topics.flat_map(|(_, partitions)| partitions.values());
+        let classic = self.live.get(group_id);
+        let members = match classic {
+            Some(group) => group.assignees(known_topics),
+            None => self.epoch_group(group_id).map(|group| group.assignees(known_topics)).unwrap_or_default(),
+        };
         Consumption {
             group_id: group_id.to_owned(),
             has_members,
+            members,
+            has_had_members: classic.is_some_and(ClassicGroup::uses_consumer_protocol)
+                || self.epoch_group(group_id).is_some(),
+            is_streams: classic.is_some_and(|group| group.protocol_name.as_deref() == Some(STREAMS_PROTOCOL))
+                || self.streams_group(group_id).is_some(),
+            is_inherited: values.clone().any(|value| Some(value.commit_timestamp) < self.loaded_at),
             last_commit: values.map(|value| value.commit_timestamp).max(),
             offsets: self.offsets_of(group_id).collect(),
             unsubscribed_topics: unsubscribed.cloned().collect(),
@@ -55,5 +95,20 @@ impl GroupCoordinator {
                 offset: value.offset,
             })
         })
+    }
+}
+
+impl ClassicGroup {
+    fn assignees(&self, topics: &Topics) -> Vec<Assignee> {
+        if !self.uses_consumer_protocol() {
+            return vec![];
+        }
+        let assignees = self.members.values().map(|member| Assignee {
+            member_id: member.member_id.clone(),
+            client_id: member.client_id.clone(),
+            client_host: member.client_host.clone(),
+            partitions: assigned_partitions(&member.assignment, topics),
+        });
+        assignees.collect()
     }
 }

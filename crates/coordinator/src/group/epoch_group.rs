@@ -7,8 +7,8 @@ use vltava_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
 use vltava_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use vltava_types::{ErrorCode, TimestampMs};
 
-use super::GroupCoordinator;
 use super::offsets::CommitKind;
+use super::{Assignee, GroupCoordinator, Topics};
 
 /// The members that differ, ordered by id, each as it is in `before` and in `after`.
 pub(super) fn member_changes<'a, M: PartialEq>(
@@ -39,6 +39,8 @@ pub(super) trait EpochGroup {
     fn empty_since(&self) -> Option<TimestampMs>;
 
     fn is_subscribed_to(&self, topic: &str) -> bool;
+
+    fn assignees(&self, topics: &Topics) -> Vec<Assignee>;
 
     fn committer(&self, member_id: &str) -> Option<Committer>;
 

@@ -521,6 +521,41 @@ impl Partition {
         }
     }
 
+    /// On a leader: the offset after the last record that a consumer gets at any isolation level. It is too low if many
+    /// aborted transactions end the log. May read the disk.
+    pub fn readable_end(&self) -> Option<Offset> {
+        const MAX_SKIPPED_ABORTS: usize = 4;
+        let (reader, mut end) = self.stable_reader()?;
+        for _ in 0..=MAX_SKIPPED_ABORTS {
+            if end <= reader.log_start_offset() {
+                return Some(end);
+            }
+            end = reader.end_of_data(end).ok()?;
+            let aborted = reader.aborted_transactions(end.plus(-1)..end).ok()?;
+            match aborted.iter().map(|aborted| aborted.first_offset).min() {
+                Some(first_offset) => end = first_offset,
+                None => return Some(end),
+            }
+        }
+        Some(self.log_start_offset())
+    }
+
+    /// On a leader: skips the transaction markers and the removed batches at a local offset. May read the disk.
+    pub fn data_offset_at(&self, offset: Offset) -> Option<Offset> {
+        let (reader, end) = self.stable_reader()?;
+        if offset < reader.log_start_offset() || end <= offset {
+            return None;
+        }
+        reader.data_offset_at(offset, end).ok()?
+    }
+
+    /// A leader's log, and its last stable offset.
+    fn stable_reader(&self) -> Option<(LogReader, Offset)> {
+        let state = self.state.lock();
+        let log = self.readable(&state, None, false).ok()?;
+        Some((log.reader(), last_stable_offset(log, visible_high_watermark(&state).ok()?)))
+    }
+
     fn end_of_data(
         &self,
         reader: &LogReader,

@@ -132,11 +132,20 @@ impl LogReader {
     /// first record, or its log append time if the topic uses that. Skips transaction markers, and reads only headers.
     /// `None` if there is no such batch, or it has no timestamp.
     pub fn timestamp_at(&self, offset: Offset, end_offset: Offset) -> Result<Option<TimestampMs>, StorageError> {
+        Ok(self.data_batch_at(offset, end_offset)?.and_then(|header| header.first_timestamp()))
+    }
+
+    /// The first offset from `offset` on that is in a batch of data below `end_offset`. Reads only headers.
+    pub fn data_offset_at(&self, offset: Offset, end_offset: Offset) -> Result<Option<Offset>, StorageError> {
+        Ok(self.data_batch_at(offset, end_offset)?.map(|header| header.base_offset.max(offset)))
+    }
+
+    fn data_batch_at(&self, offset: Offset, end_offset: Offset) -> Result<Option<BatchHeader>, StorageError> {
         let mut offset = offset.max(self.log_start_offset);
         for _ in 0..=MAX_SKIPPED_MARKERS {
             match self.unless_truncated(self.find(offset))?.filter(|(_, batch)| batch.header.base_offset < end_offset) {
                 Some((_, batch)) if batch.header.is_control() => offset = batch.header.next_offset(),
-                batch => return Ok(batch.and_then(|(_, batch)| batch.header.first_timestamp())),
+                batch => return Ok(batch.map(|(_, batch)| batch.header)),
             }
         }
         Ok(None)

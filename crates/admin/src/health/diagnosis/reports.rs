@@ -50,7 +50,8 @@ pub fn problems(facts: &Facts) -> Vec<Finding> {
             findings.push(Finding::new(severity, Check::Nodes, format!("node {id} {}", problem.text), &problem.fix));
         }
         for note in &node.report.client_notes {
-            findings.push(Finding::new(Severity::Note, Check::Nodes, format!("node {id} {}", note.text), &note.fix));
+            let finding = Finding::new(Severity::Note, Check::Nodes, format!("node {id} {}", note.text), &note.fix);
+            findings.push(finding.with_commands(&note.commands));
         }
     }
     findings

@@ -44,6 +44,15 @@ pub struct User {
 }
 
 impl User {
+    pub fn of(context: &AccessContext<'_>) -> Self {
+        Self {
+            principal: context.principal.clone(),
+            address: context.connection.peer.ip(),
+            broker: Arc::clone(context.broker),
+            image: context.broker.image(),
+        }
+    }
+
     pub fn is_restricted(&self) -> bool {
         self.broker.authorizer.is_some()
     }
@@ -73,12 +82,7 @@ async fn respond<R: NodeRequest>(context: &AccessContext<'_>, fields: &TaggedFie
     }
     // Limits how many of these requests compute at once.
     context.budget.take_thread().await;
-    let user = User {
-        principal: context.principal.clone(),
-        address: context.connection.peer.ip(),
-        broker: Arc::clone(context.broker),
-        image: context.broker.image(),
-    };
+    let user = User::of(context);
     task::blocking(move || {
         let answer = relayed.or_else(|| R::MEMORY.ask(&**user.broker.reporter.get()?, &json));
         let answer = R::SERVICE.wrap(answer.ok_or(R::SERVICE.unsupported())?);

@@ -8,6 +8,7 @@ use vltava_peer::reports::Name;
 use vltava_protocol::messages::TaggedFields;
 use vltava_types::BrokerId;
 
+use super::any_node::User;
 use crate::api::request::access::AccessContext;
 
 pub async fn handle(context: &AccessContext<'_>, fields: &TaggedFields) -> TaggedFields {
@@ -19,9 +20,10 @@ async fn respond(context: &AccessContext<'_>, fields: &TaggedFields) -> Result<T
     context.authorize(Operation::DescribeConfigs, Resource::CLUSTER).map_err(denied)?;
     let report = match REPORTS.decode::<Request>(fields)?.voter {
         None => context.broker.reporter.get().map(|reporter| {
+            let user = User::of(context);
             reporter.report_for(&|name| match name {
-                Name::Topic(topic) => context.allows(Operation::Describe, Resource::topic(topic)),
-                Name::Group(group) => context.allows(Operation::Describe, Resource::group(group)),
+                Name::Topic(topic) => user.may(Operation::Describe, Resource::topic(topic)),
+                Name::Group(group) => user.may(Operation::Describe, Resource::group(group)),
             })
         }),
         Some(id) => {

@@ -1,5 +1,6 @@
 //! Reads one partition of a Fetch.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use vltava_protocol::make;
@@ -107,6 +108,14 @@ impl Target {
         let result = self.result.as_ref().ok()?;
         let in_file = result.region.clone().map(Piece::File);
         in_file.or_else(|| (!result.records.is_empty()).then(|| Piece::Bytes(result.records.clone())))
+    }
+
+    /// The offsets that the client gets. `None` if it gets an error, or is sent to another replica.
+    pub fn delivered(&self) -> Option<(TopicPartition, Range<i64>)> {
+        if self.result.is_err() || self.must_report() {
+            return None;
+        }
+        Some((self.id?, self.position.fetch_offset..self.next_offset.value()))
     }
 
     pub fn deny(&mut self, error: ErrorCode) {

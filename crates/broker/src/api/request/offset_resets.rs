@@ -50,18 +50,24 @@ pub async fn observe<F: Future<Output = Outcome<OffsetCommitResponse>>>(
         old_offsets.extend(committed.map(|it| ((topic.name.as_str(), it.partition_index), it.committed_offset)));
     }
     let mut changes = vec![];
+    let mut consumed = vec![];
     for topic in &response.topics {
         for result in topic.partitions.iter().filter(|result| result.error_code == ErrorCode::None.code()) {
             let index = result.partition_index;
             let before = old_offsets.get(&(topic.name.as_str(), index)).copied();
-            if let Some(&(after, epoch)) = new_offsets.get(&topic.name).and_then(|offsets| offsets.get(&index))
-                && is_reset(is_tool(context.client_id.unwrap_or_default(), epoch), before, after)
-            {
+            let new_offset = new_offsets.get(&topic.name).and_then(|offsets| offsets.get(&index));
+            let Some(&(after, epoch)) = new_offset else { continue };
+            let is_tool = is_tool(context.client_id.unwrap_or_default(), epoch);
+            if !is_tool {
+                consumed.push((topic.name.as_str(), index));
+            }
+            if is_reset(is_tool, before, after) {
                 changes.push(change(&group, &(topic.name.clone(), index), before, Some(after)));
             }
         }
     }
     context.record_changes(&changes);
+    context.broker.group_lags.watcher.visits.on_commit(context, &group, &consumed);
     Ok(response)
 }
 

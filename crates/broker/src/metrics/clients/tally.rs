@@ -3,6 +3,7 @@
 //! The frequent calls are not inlined, so that a profile shows their cost.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -10,6 +11,7 @@ use vltava_admin_messages::clients::Counts;
 use vltava_protocol::versions::ApiKey;
 use vltava_types::TopicId;
 
+use super::fetches::Connection;
 use super::printable;
 use crate::metrics::{TopicCounter, TopicCounts};
 
@@ -18,7 +20,7 @@ pub(super) const MAX_TOPICS: usize = 5000;
 
 /// Belongs to one connection, so its lock is not contended.
 #[derive(Debug, Default)]
-pub(crate) struct Tally(Mutex<Pending>);
+pub(crate) struct Tally(Mutex<Pending>, OnceLock<Arc<Connection>>);
 
 #[derive(Debug, Default)]
 pub(super) struct Pending {
@@ -128,6 +130,11 @@ impl Tally {
     /// That of an ApiVersions request before the login.
     pub(crate) fn take_client_id(&self) -> Option<String> {
         self.0.lock().client_id.take()
+    }
+
+    /// Set by the connection's first Fetch.
+    pub(super) const fn fetches(&self) -> &OnceLock<Arc<Connection>> {
+        &self.1
     }
 
     pub(super) fn take(&self) -> Pending {

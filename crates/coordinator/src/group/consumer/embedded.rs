@@ -54,6 +54,11 @@ pub(super) fn decode_assignment(bytes: &Bytes, topics: &Topics) -> Option<Assign
     })
 }
 
+/// None if the assignment cannot be read.
+pub(in crate::group) fn assigned_partitions(bytes: &Bytes, topics: &Topics) -> Vec<TopicPartition> {
+    decode_assignment(bytes, topics).unwrap_or_default().partitions.into_iter().collect()
+}
+
 /// A member's current assignment, in the version of its subscription.
 pub(super) fn encode_assignment(member: &Member, topics: &Topics) -> Bytes {
     let assigned = by_topic(member.current.assigned.keys()).into_iter().filter_map(|(topic_id, partitions)| {

@@ -11,6 +11,7 @@ use super::member::Member;
 use super::members::Members;
 use super::{Assignor, ConsumerGroupConfig, GroupError};
 use crate::group::epoch_group::{Committer, EpochGroup};
+use crate::group::{Assignee, Topics};
 use crate::records::consumer_group::{GroupMetadata, ResolvedPattern, TargetMetadata, of_topic};
 
 /// Members and patterns are shared, so that a draft copies only those that it changes.
@@ -103,6 +104,16 @@ impl EpochGroup for ConsumerGroup {
     fn is_subscribed_to(&self, topic: &str) -> bool {
         self.members.named_topics().contains(topic)
             || self.members.patterns().filter_map(|used| self.patterns.get(used)).any(|it| it.topics.contains(topic))
+    }
+
+    fn assignees(&self, _topics: &Topics) -> Vec<Assignee> {
+        let assignees = self.members.iter().map(|(member_id, member)| Assignee {
+            member_id: member_id.clone(),
+            client_id: member.metadata.client_id.clone(),
+            client_host: member.metadata.client_host.clone(),
+            partitions: member.held().copied().collect(),
+        });
+        assignees.collect()
     }
 
     fn committer(&self, member_id: &str) -> Option<Committer> {

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use vltava_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
-use vltava_types::{TimestampMs, mutation};
+use vltava_types::{PartitionIndex, TimestampMs, TopicPartition, mutation};
 
 use super::members::{Member, Members};
 use crate::group::consumer::GroupError;
 use crate::group::epoch_group::{Committer, EpochGroup};
 use crate::group::reconcile::INITIAL_EPOCH;
+use crate::group::{Assignee, Topics};
 use crate::records::consumer_group::{CurrentAssignment, TargetMetadata};
 use crate::records::streams_group::{GroupMetadata, NO_TOPOLOGY, Pairs, Role, Task, Tasks, Topology};
 
@@ -127,6 +128,25 @@ impl EpochGroup for StreamsGroup {
 
     fn is_subscribed_to(&self, topic: &str) -> bool {
         !self.members.is_empty() && self.topology.as_ref().is_some_and(|topology| topology.readers.contains_key(topic))
+    }
+
+    fn assignees(&self, topics: &Topics) -> Vec<Assignee> {
+        let inputs = |task: &Task| {
+            let subtopology = self.topology.as_ref().and_then(|it| it.subtopologies.get(&task.subtopology));
+            let names = subtopology.into_iter().flat_map(|subtopology| {
+                let repartitioned = subtopology.repartition_source_topics.iter().map(|topic| &topic.name);
+                subtopology.source_topics.iter().chain(repartitioned)
+            });
+            let partition = PartitionIndex(task.partition);
+            names.filter_map(|name| topics.get(name)).map(move |(topic_id, _)| TopicPartition { topic_id, partition })
+        };
+        let assignees = self.members.iter().map(|(member_id, member)| Assignee {
+            member_id: member_id.clone(),
+            client_id: member.metadata.client_id.clone(),
+            client_host: member.metadata.client_host.clone(),
+            partitions: member.current.held().filter(|task| task.role == Role::Active).flat_map(&inputs).collect(),
+        });
+        assignees.collect()
     }
 
     fn committer(&self, member_id: &str) -> Option<Committer> {

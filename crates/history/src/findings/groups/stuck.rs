@@ -1,0 +1,121 @@
+//! A consumer's offset stands still while it fetches that record again and again, or serves its other partitions.
+
+use std::collections::BTreeMap;
+
+use vltava_types::event::{Category, EventKind};
+
+use super::group::Group;
+use super::progress::{MIN_PATIENCE_MS, Progress};
+use super::stall::Stall;
+use super::uncommitted::UNKNOWN_HABITS_MS;
+use super::{Consumer, Partition, command, duration};
+use crate::Subject;
+use crate::findings::Finding;
+
+const STUCK: EventKind = EventKind::info("consumer-stuck", Category::Group);
+
+/// A restart or a rebalance fetches a record once more. This many fetches are a loop.
+const MIN_FETCHES: i64 = 4;
+
+/// A loop lasts at least this long, and may pause for as long.
+const MIN_LOOP_MS: i64 = 60_000;
+
+/// A member that resumes needs this long to get to each of its partitions.
+const MIN_OVERTAKEN_MS: i64 = 20_000;
+
+/// How long a partition may wait if an earlier coordinator may have known that its records take long.
+const INHERITED_PATIENCE_MS: i64 = 15 * 60_000;
+
+/// A finding names this many further partitions.
+const MAX_NAMED: usize = 3;
+
+struct Stuck<'a> {
+    partition: &'a Partition,
+    consumer: &'a Consumer,
+    offset: i64,
+    since_ms: i64,
+    is_looping: bool,
+}
+
+/// One finding for each topic, about the partition that has stood still longest. A consumer that crashes on one record
+/// fetches all its partitions again.
+pub(super) fn find(group_id: &str, group: &Group, now_ms: i64) -> Vec<Finding> {
+    let mut by_topic = BTreeMap::<&str, Vec<Stuck<'_>>>::new();
+    for (partition, progress) in &group.partitions {
+        if let Some(stuck) = judge(group, partition, progress, now_ms) {
+            by_topic.entry(&partition.topic).or_default().push(stuck);
+        }
+    }
+    let findings = by_topic.into_values().map(|mut stuck| {
+        stuck.sort_by_key(|stuck| stuck.since_ms);
+        word(group_id, &stuck[0], &stuck[1..], now_ms)
+    });
+    findings.collect()
+}
+
+fn judge<'a>(group: &Group, partition: &'a Partition, progress: &'a Progress, now_ms: i64) -> Option<Stuck<'a>> {
+    let stall = progress.stall.as_deref()?;
+    let consumer = progress.consumer.as_deref()?;
+    // Some clients drop what they have fetched whenever they pause. That repeats fetches until a partition's turn comes.
+    let is_busy_elsewhere = || {
+        let mut others = group.partitions.values().filter(|other| other.consumer == progress.consumer);
+        others.any(|other| other.is_working_off_backlog(now_ms))
+    };
+    let is_looping = is_looping(stall, now_ms) && !is_busy_elsewhere();
+    if !is_looping && !is_passed_over(progress, stall, now_ms) {
+        return None;
+    }
+    let since_ms = match progress.committed {
+        Some(_) => stall.since_ms,
+        None => stall.refetches.map(|refetches| refetches.first_ms).or(stall.pending_ms)?,
+    };
+    Some(Stuck { partition, consumer, offset: stall.record_offset(progress.committed)?, since_ms, is_looping })
+}
+
+fn is_looping(stall: &Stall, now_ms: i64) -> bool {
+    let Some(refetches) = stall.refetches.filter(|refetches| refetches.count >= MIN_FETCHES) else { return false };
+    let length_ms = refetches.last_ms - refetches.first_ms;
+    let longest_pause_ms = MIN_LOOP_MS.max(3 * length_ms / (refetches.count - 1));
+    length_ms >= MIN_LOOP_MS
+        && now_ms - refetches.last_ms <= longest_pause_ms
+        && now_ms - stall.since_ms >= MIN_PATIENCE_MS
+}
+
+fn is_passed_over(progress: &Progress, stall: &Stall, now_ms: i64) -> bool {
+    let Some((pending_ms, overtaken_ms)) = stall.pending_ms.zip(stall.overtaken_ms) else { return false };
+    let mut patience_ms = progress.patience_ms();
+    if progress.is_inherited && !progress.has_known_habits() {
+        let is_reading_on = stall.reading.is_some_and(|reading| reading.since_ms < reading.advanced_ms);
+        patience_ms = patience_ms.max(if is_reading_on { UNKNOWN_HABITS_MS } else { INHERITED_PATIENCE_MS });
+    }
+    now_ms - pending_ms >= patience_ms && now_ms - overtaken_ms >= MIN_OVERTAKEN_MS
+}
+
+fn word(group_id: &str, stuck: &Stuck<'_>, others: &[Stuck<'_>], now_ms: i64) -> Finding {
+    let Stuck { partition: Partition { topic, index }, consumer, offset, .. } = stuck;
+    let sign = if stuck.is_looping { "fetches that record again and again" } else { "serves its other partitions" };
+    let mut text = format!(
+        "group {group_id} has been stuck at offset {offset} of {topic}-{index} for {}, while {consumer} {sign}",
+        duration(now_ms - stuck.since_ms)
+    );
+    if !others.is_empty() {
+        let named = others.iter().take(MAX_NAMED).map(|it| format!("{topic}-{} at {}", it.partition.index, it.offset));
+        text += &format!("; also stuck: {}", Vec::from_iter(named).join(", "));
+    }
+    if others.len() > MAX_NAMED {
+        text += &format!(" and {} more", others.len() - MAX_NAMED);
+    }
+    let fix = "The application probably fails on this record, or on one in the same batch: see its log. `vltava consume` \
+               shows the record. To skip it, stop the group's consumers and run `vltava groups reset`. The group then \
+               never processes it.";
+    let show = [format!("--partition={index}"), format!("--from={offset}"), "--max=1".to_owned()];
+    let skip = [format!("--topic={topic}:{index}"), format!("--to={}", offset + 1), "--execute".to_owned()];
+    let commands = vec![command(&["consume"], &show, topic), command(&["groups", "reset"], &skip, group_id)];
+    let subject = Subject::group(group_id).with_topic(topic).with_partition(*index);
+    let finding = Finding { commands, ..Finding::new(STUCK, subject, text, fix) };
+    let finding = finding.with_detail("offset", offset).with_detail("client_id", &consumer.client.client_id);
+    match &consumer.member_id {
+        Some(member_id) => finding.with_detail("member", member_id),
+        None => finding,
+    }
+}
