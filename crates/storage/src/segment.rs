@@ -380,7 +380,8 @@ impl Segment {
     /// Verifies the CRCs of the batches that a search for `offset` skipped, up to the position `end`. A corrupt header
     /// may have hidden a batch.
     pub fn verify_skipped(&self, offset: Offset, end: u64) -> Result<(), StorageError> {
-        let mut scan = self.scan(self.indexed_start(offset, end)?, end, Scan::LONG);
+        // Start before the batch that the index lists for `offset`. Only its predecessor reveals a base offset that is too low.
+        let mut scan = self.scan(self.indexed_start(offset.plus(-1), end)?, end, Scan::LONG);
         while let Some(batch) = scan.next()? {
             if !scan.crc_is_valid(&batch)? {
                 return Err(self.crc_error(&batch));

@@ -3,10 +3,10 @@ use std::path::Path;
 use bytes::Bytes;
 use vltava_host::fs;
 use vltava_protocol::batch::{BatchHeader, batches};
-use vltava_storage::{Log, ReadLimits, StorageError};
+use vltava_storage::{Log, LogConfig, ReadLimits, StorageError};
 use vltava_types::{Offset, TimestampMs};
 
-use crate::batch::{append, batch, config, create, read_all, show_segments};
+use crate::batch::{append, batch, config, create, everything, read_all, show_segments};
 
 fn flip_bit(path: &Path, position: usize) {
     flip(path, position, 4);
@@ -138,6 +138,19 @@ fn corrupt_index_hides_no_record_from_lookups_by_time() {
             flip_bit(&index, position);
         }
     }
+}
+
+#[test]
+fn an_indexed_batch_whose_base_offset_is_too_low_is_not_skipped() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let path = directory.path().join("orders-0");
+    let mut log = create(&path, LogConfig { index_interval_bytes: 0, ..config() });
+    (0..8).for_each(|_| append(&mut log, 1, 1));
+    log.flush().expect("flushed");
+    // The base offset of the seventh batch becomes 4 instead of 6.
+    flip(&path.join("00000000000000000000.log"), 6 * batch(0, 1, 1).len() + 7, 1);
+    let read = log.reader().read(Offset(6), everything());
+    assert!(matches!(read, Err(StorageError::Corrupt { .. })), "{read:?}");
 }
 
 /// The CRC does not cover the base offset. Whichever of its bits flips, no batch is served with wrong offsets.
