@@ -19,13 +19,7 @@ pub use ongoing::Ongoing;
 /// Returns what is wrong at a time, in milliseconds since the epoch.
 type Rule = fn(&Store, i64) -> Vec<Finding>;
 
-const RULES: &[Rule] = &[
-    stalls::find,
-    slow_writes::find,
-    hot_partitions::find,
-    producer_clocks::find,
-    fencing::find,
-];
+const RULES: &[Rule] = &[stalls::find, slow_writes::find, hot_partitions::find, producer_clocks::find, fencing::find];
 
 /// Trouble that is going on. Its kind and its subject identify it from one round to the next.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,7 +49,18 @@ impl Finding {
     #[must_use]
     pub fn new(kind: EventKind, subject: Subject, text: impl Into<String>, fix: impl Into<String>) -> Self {
         let (text, fix) = (text.into(), fix.into());
-        Self { kind, subject, text, fix, commands: vec![], details: vec![], also_names: vec![], event_text: None, is_summary: false, transactional_id: None }
+        Self {
+            kind,
+            subject,
+            text,
+            fix,
+            commands: vec![],
+            details: vec![],
+            also_names: vec![],
+            event_text: None,
+            is_summary: false,
+            transactional_id: None,
+        }
     }
 
     #[must_use]

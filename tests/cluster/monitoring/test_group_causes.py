@@ -165,6 +165,9 @@ def test_the_trouble_of_groups_is_named(cluster):
         assert notes[group]["severity"] == "note" and re.search(text, notes[group]["problem"]), notes[group]
         printed[group] = [run_vltava(*shlex.split(line)[1:]).stdout for line in notes[group]["command"].splitlines()]
     assert "payment-5" in printed["ledger"][0] and "poison" in printed["crasher"][0]
+    assert cluster.committed("ledger")["payments", 1][0] == 5
+    for group in ("ledger", "parser", "crasher"):
+        run_vltava(*shlex.split(notes[group]["command"].splitlines()[1])[1:], "--execute")
     assert cluster.committed("ledger")["payments", 1][0] == 6
     assert cluster.committed("parser")["payments", 2][0] == 1
     assert cluster.committed("crasher")["receipts", 0][0] == 3

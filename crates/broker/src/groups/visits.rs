@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use vltava_history::findings::groups::{Consumer, Partition, Visit, VisitKind};
+use vltava_history::findings::groups::{Consumer, Partition, Visit, VisitKind, Workers};
 use vltava_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use vltava_types::{ErrorCode, PartitionIndex, TopicPartition};
 
@@ -19,7 +19,10 @@ const MAX_VISITS: usize = 20_000;
 const MAX_GROUPS: usize = 1000;
 
 #[derive(Debug, Default)]
-pub(crate) struct Visits(Mutex<Pending>);
+pub(crate) struct Visits {
+    pending: Mutex<Pending>,
+    workers: Mutex<Arc<Workers>>,
+}
 
 #[derive(Debug, Default)]
 struct Pending {
@@ -45,13 +48,17 @@ impl Visits {
         self.note(context, group_id, partitions.iter().map(|(topic, index)| (*topic, *index, VisitKind::Committed)));
     }
 
+    pub(super) fn set_workers(&self, workers: Workers) {
+        *self.workers.lock() = Arc::new(workers);
+    }
+
     /// The visits since the last call, by group. They count as made at `since_ms`.
     pub(super) fn take(
         &self,
         since_ms: i64,
         mut name: impl FnMut(TopicPartition) -> Option<Partition>,
     ) -> BTreeMap<String, Vec<Visit>> {
-        let pending = std::mem::take(&mut *self.0.lock());
+        let pending = std::mem::take(&mut *self.pending.lock());
         let by_group = pending.by_group.into_iter().map(|(group_id, visits)| {
             let visits = visits.into_iter().filter_map(|((id, kind), consumer)| {
                 Some(Visit { kind, consumer, partition: name(id)?, at_ms: since_ms })
@@ -67,6 +74,10 @@ impl Visits {
         group_id: &str,
         partitions: impl Iterator<Item = (&'a str, i32, VisitKind)>,
     ) {
+        let address = context.connection.peer.ip().to_canonical().to_string();
+        let consumer = consumer(None, context.client_id.unwrap_or_default(), &address);
+        let workers = Arc::clone(&self.workers.lock());
+        let partitions = partitions.filter(|(_, _, kind)| workers.is_relevant(group_id, &consumer.client, *kind));
         let visits = Vec::from_iter(partitions.filter_map(|(topic, index, kind)| {
             let (topic_id, partition) = (context.image.topic_id(topic)?, PartitionIndex(index));
             context.image.partition(topic_id, partition)?;
@@ -75,9 +86,7 @@ impl Visits {
         if visits.is_empty() {
             return;
         }
-        let address = context.connection.peer.ip().to_canonical().to_string();
-        let consumer = consumer(None, context.client_id.unwrap_or_default(), &address);
-        let Pending { by_group, count } = &mut *self.0.lock();
+        let Pending { by_group, count } = &mut *self.pending.lock();
         if by_group.len() >= MAX_GROUPS && !by_group.contains_key(group_id) {
             return;
         }

@@ -96,7 +96,9 @@ pub(super) async fn follow(broker: &Arc<Broker>, groups: Vec<Consumption>, lags:
     let shared = Arc::clone(broker);
     task::blocking(move || {
         let watcher = &shared.group_lags.watcher;
-        watcher.watch.lock().learn(&questions, &answers, watcher.now_ms());
+        let mut watch = watcher.watch.lock();
+        watch.learn(&questions, &answers, watcher.now_ms());
+        watcher.visits.set_workers(watch.workers());
     })
     .await;
     lags

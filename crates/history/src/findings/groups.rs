@@ -20,12 +20,16 @@ mod stuck;
 mod tests;
 mod uncommitted;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use vltava_types::event::{Category, EventKind};
+
 use super::Finding;
-use crate::Client;
+use crate::{Client, Subject};
 use group::Group;
+
+const LEFT_OUT: EventKind = EventKind::info("groups-left-out", Category::Group);
 
 /// The most partitions of all groups that are followed. Groups with members come first.
 pub const MAX_PARTITIONS: usize = 20_000;
@@ -43,7 +47,13 @@ const MAX_STOPPED_GROUPS: usize = 100;
 #[derive(Debug, Default)]
 pub struct Watch {
     groups: BTreeMap<String, Group>,
+    /// The number of groups beyond [`MAX_PARTITIONS`].
+    left_out: usize,
 }
+
+/// The recent members and committers of each group that has offsets or assignments.
+#[derive(Debug, Default)]
+pub struct Workers(BTreeMap<String, BTreeSet<Client>>);
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Partition {
@@ -186,6 +196,7 @@ impl Watch {
             let was_active = previous.get(&observation.group_id).map(|group| group.active_ms);
             (!observation.has_members, observation.visits.is_empty(), std::cmp::Reverse(was_active))
         });
+        let count = observations.len();
         for observation in observations {
             let (group_id, mut group) = match previous.remove_entry(&observation.group_id) {
                 Some(known) => known,
@@ -198,6 +209,7 @@ impl Watch {
                 self.groups.insert(group_id, group);
             }
         }
+        self.left_out = count - self.groups.len();
         self.questions(now_ms)
     }
 
@@ -224,7 +236,21 @@ impl Watch {
             own.extend(renamed::find(group_id, group));
             findings.append(&mut own);
         }
+        if self.left_out > 0 {
+            let text = format!(
+                "{} of its groups get no findings, because a coordinator follows at most {MAX_PARTITIONS} partitions",
+                self.left_out
+            );
+            let fix = "Watch the lag of these groups in the metrics. Deleting unused groups may make room.";
+            findings.push(Finding::new(LEFT_OUT, Subject::default(), text, fix).with_detail("groups", self.left_out));
+        }
         findings
+    }
+
+    #[must_use]
+    pub fn workers(&self) -> Workers {
+        let known = self.groups.iter().filter(|(_, group)| !group.partitions.is_empty());
+        Workers(known.map(|(id, group)| (id.clone(), group.workers().into_iter().cloned().collect())).collect())
     }
 
     /// The answer to another coordinator's [`Questions::abandoned_topics`].
@@ -270,6 +296,14 @@ impl Watch {
             written_topics: limited(written_topics),
             abandoned_topics: limited(abandoned_topics),
         }
+    }
+}
+
+impl Workers {
+    /// Whether a visit is worth noting. A lag exporter asks each group about all partitions of the cluster.
+    #[must_use]
+    pub fn is_relevant(&self, group_id: &str, client: &Client, kind: VisitKind) -> bool {
+        kind != VisitKind::FoundNoOffset || self.0.get(group_id).is_none_or(|workers| workers.contains(client))
     }
 }
 

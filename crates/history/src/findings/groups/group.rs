@@ -1,13 +1,14 @@
 //! One group: its partitions, and what follows from comparing them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::behind::{Step, Trend};
 use super::progress::Progress;
 use super::renamed::Skip;
 use super::{Observation, Partition, VisitKind};
+use crate::Client;
 
-/// A partition with neither an offset nor a member is kept this long after a visit, as for a consumer that keeps crashing.
+/// A partition with neither an offset nor a member is kept this long after the visit of a recent member.
 const VISIT_MEMORY_MS: i64 = 10 * 60_000;
 
 /// A group is new for this long after it has first appeared.
@@ -82,12 +83,16 @@ impl Group {
         self.observed_ms = now_ms;
     }
 
+    pub fn workers(&self) -> BTreeSet<&Client> {
+        self.partitions.values().filter_map(|progress| Some(&progress.worker.as_ref()?.client)).collect()
+    }
+
     fn take_visits(&mut self, observation: &mut Observation, now_ms: i64) {
         let is_new = self.created_ms.is_some_and(|created_ms| now_ms - created_ms < NEW_GROUP_MS);
-        for visit in std::mem::take(&mut observation.visits) {
-            if !observation.has_had_members && !observation.partitions.contains_key(&visit.partition) {
-                continue;
-            }
+        let mut visits = std::mem::take(&mut observation.visits);
+        let workers = if visits.is_empty() { BTreeSet::new() } else { self.workers() };
+        visits.retain(|it| observation.partitions.contains_key(&it.partition) || workers.contains(&it.consumer.client));
+        for visit in visits {
             let progress = self.partitions.entry(visit.partition.clone());
             let progress = progress.or_insert_with(|| Progress::new(observation.is_inherited));
             if is_new && visit.kind == VisitKind::FoundNoOffset {

@@ -27,8 +27,10 @@ pub(super) struct Progress {
     pub committed: Option<i64>,
     pub end: Option<i64>,
     pub age_ms: Option<i64>,
-    /// The last one that was seen at work here.
+    /// Whose fetches are asked about. A visitor may turn out to be a monitoring tool.
     pub consumer: Option<Arc<Consumer>>,
+    /// The last one that was a member, committed, or was seen to fetch. Findings name only this one.
+    pub worker: Option<Arc<Consumer>>,
     pub role: Role,
     pub visited_ms: Option<i64>,
     pub asked_ms: Option<i64>,
@@ -207,7 +209,13 @@ impl Progress {
         if let Start::Awaited(at_ms) = self.start {
             self.find_start(at_ms, reads, now_ms);
         }
-        if let Some((stall, reads)) = self.stall.as_mut().zip(reads) {
+        let Some(reads) = reads else { return };
+        if !reads.readers.is_empty() {
+            self.worker = Some(Arc::clone(&question.consumer));
+        } else if self.worker.is_some() {
+            self.consumer.clone_from(&self.worker);
+        }
+        if let Some(stall) = &mut self.stall {
             stall.learn(self.committed, question.offset, reads, has_restarted, now_ms);
         }
     }
@@ -224,6 +232,9 @@ impl Progress {
     }
 
     fn set_consumer(&mut self, consumer: Arc<Consumer>, role: Role) {
+        if role != Role::Visitor {
+            self.worker = Some(Arc::clone(&consumer));
+        }
         self.consumer = Some(consumer);
         self.set_role(role);
     }

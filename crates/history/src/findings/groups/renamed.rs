@@ -62,7 +62,9 @@ pub(super) fn stopped(group_id: &str, group: &Group, topics: &[String], now_ms: 
         let partitions = group.partitions.iter().filter(|(partition, _)| *partition.topic == **topic);
         let offsets = partitions.clone().filter_map(|(partition, it)| Some((partition.index, it.committed?)));
         let offsets = BTreeMap::from_iter(offsets);
-        let clients = BTreeSet::from_iter(partitions.filter_map(|(_, it)| Some(&it.consumer.as_ref()?.client)));
+        // A member that came and went between two observations is known only as a visitor.
+        let consumers = partitions.filter_map(|(_, it)| it.worker.as_ref().or(it.consumer.as_ref()));
+        let clients = BTreeSet::from_iter(consumers.map(|consumer| &consumer.client));
         stopped.extend(clients.into_iter().take(MAX_NAMED).map(|client| StoppedGroup {
             group_id: group_id.to_owned(),
             topic: topic.clone(),
@@ -129,7 +131,7 @@ fn skip(group: &Group, former: &StoppedGroup) -> Option<Skip> {
         // A group that has read everything can still be behind by a transaction marker.
         if unread.end - unread.start > 1 {
             offsets.insert(partition.index, unread);
-            client = client.or(progress.consumer.as_ref());
+            client = client.or(progress.worker.as_ref());
         }
     }
     let client = client?.client.clone();
@@ -142,7 +144,7 @@ fn is_same_application(group_id: &str, group: &Group, former: &StoppedGroup) -> 
     let former_id = &former.client.client_id;
     let is_default = former_id.is_empty() || DEFAULT_CLIENT_IDS.iter().any(|default| former_id.starts_with(default));
     let partitions = group.partitions.iter().filter(|(partition, _)| *partition.topic == *former.topic);
-    partitions.filter_map(|(_, progress)| progress.consumer.as_ref()).any(|consumer| {
+    partitions.filter_map(|(_, progress)| progress.worker.as_ref()).any(|consumer| {
         let id = &consumer.client.client_id;
         if !is_default && id == former_id {
             return true;

@@ -34,6 +34,9 @@ pub(super) struct Refetches {
     pub count: i64,
     pub first_ms: i64,
     pub last_ms: i64,
+    /// How many of the latest runs have ended at `run_end`, before the end of the log.
+    pub short_runs: i64,
+    run_end: i64,
     run_started_ms: i64,
 }
 
@@ -44,7 +47,7 @@ pub(super) struct Reading {
     pub end: i64,
     /// When `end` last grew.
     pub advanced_ms: i64,
-    /// Whether it began at the committed offset, so that it has committed nothing of what it has read.
+    /// Whether it began at the committed offset, and that is still the start of the log.
     pub has_never_committed: bool,
 }
 
@@ -105,7 +108,7 @@ impl Stall {
         }
         self.pending_ms.get_or_insert(now_ms);
         if let Some(committed) = committed {
-            self.follow_reading(committed, &reads.readers, now_ms);
+            self.follow_reading(committed, reads, now_ms);
         }
     }
 
@@ -117,30 +120,34 @@ impl Stall {
     /// A new connection counts only if the group's client has restarted. Otherwise it may be any tool on the same host.
     fn count_refetches(&mut self, committed: Option<i64>, reads: &Reads, has_restarted: bool, now_ms: i64) {
         let has_fetched_pending = |reader: &&Reader| {
-            committed <= Some(reader.run_start) && reader.run_start < reader.run_end.min(reads.readable_end)
+            committed <= Some(reader.run_start)
+                && reader.run_start < reader.run_end
+                && reads.readable_end - reader.run_start >= MIN_PENDING
         };
         let latest = reads.readers.iter().filter(has_fetched_pending).max_by_key(|reader| reader.run_started_ms);
-        let Some(&Reader { run_start: offset, run_started_ms, is_rewind, .. }) = latest else { return };
-        match self.refetches.as_mut().filter(|refetches| refetches.offset == offset) {
-            Some(refetches) if refetches.run_started_ms < run_started_ms => {
-                refetches.run_started_ms = run_started_ms;
-                if is_rewind || has_restarted {
-                    refetches.count += 1;
-                    refetches.last_ms = now_ms;
-                }
+        let Some(&Reader { run_start: offset, run_end, run_started_ms, is_rewind, .. }) = latest else { return };
+        let first =
+            Refetches { offset, count: 1, first_ms: now_ms, last_ms: now_ms, short_runs: 0, run_end, run_started_ms };
+        let refetches = self.refetches.insert(self.refetches.filter(|known| known.offset == offset).unwrap_or(first));
+        if refetches.run_started_ms < run_started_ms {
+            refetches.run_started_ms = run_started_ms;
+            if is_rewind || has_restarted {
+                refetches.count += 1;
+                refetches.short_runs += 1;
+                refetches.last_ms = now_ms;
             }
-            Some(_) => {}
-            None => {
-                self.refetches =
-                    Some(Refetches { offset, count: 1, first_ms: now_ms, last_ms: now_ms, run_started_ms });
-            }
+        }
+        if refetches.run_end != run_end || reads.readable_end <= run_end {
+            refetches.run_end = run_end;
+            refetches.short_runs = 0;
         }
     }
 
-    fn follow_reading(&mut self, committed: i64, readers: &[Reader], now_ms: i64) {
+    fn follow_reading(&mut self, committed: i64, reads: &Reads, now_ms: i64) {
+        let readers = &reads.readers;
         let began_there = |reader: &&Reader| reader.is_connected && reader.run_start == committed;
         let mut candidates = Vec::from_iter(readers.iter().filter(began_there));
-        let has_never_committed = !candidates.is_empty();
+        let has_never_committed = !candidates.is_empty() && committed <= reads.log_start_offset;
         if candidates.is_empty() {
             // A new connection continues a closed one if it begins where that one ended.
             let is_continued = |closed: &Reader| {

@@ -55,13 +55,13 @@ pub(super) fn find(group_id: &str, group: &Group, now_ms: i64) -> Vec<Finding> {
 
 fn judge<'a>(group: &Group, partition: &'a Partition, progress: &'a Progress, now_ms: i64) -> Option<Stuck<'a>> {
     let stall = progress.stall.as_deref()?;
-    let consumer = progress.consumer.as_deref()?;
+    let consumer = progress.worker.as_deref()?;
     // Some clients drop what they have fetched whenever they pause. That repeats fetches until a partition's turn comes.
     let is_busy_elsewhere = || {
-        let mut others = group.partitions.values().filter(|other| other.consumer == progress.consumer);
+        let mut others = group.partitions.values().filter(|other| other.worker == progress.worker);
         others.any(|other| other.is_working_off_backlog(now_ms))
     };
-    let is_looping = is_looping(stall, now_ms) && !is_busy_elsewhere();
+    let is_looping = is_looping(stall, now_ms) && !is_busy_elsewhere() && !may_be_replay(group, partition, progress);
     if !is_looping && !is_passed_over(progress, stall, now_ms) {
         return None;
     }
@@ -79,6 +79,18 @@ fn is_looping(stall: &Stall, now_ms: i64) -> bool {
     length_ms >= MIN_LOOP_MS
         && now_ms - refetches.last_ms <= longest_pause_ms
         && now_ms - stall.since_ms >= MIN_PATIENCE_MS
+}
+
+/// Jobs and caches read a topic again and again, and commit nothing. They read all its partitions, and to the end.
+fn may_be_replay(group: &Group, partition: &Partition, progress: &Progress) -> bool {
+    let refetches = |progress: &Progress| progress.stall.as_ref()?.refetches;
+    let Some(own) = refetches(progress).filter(|_| progress.committed.is_none()) else { return false };
+    let mut siblings = group.partitions.iter().filter(|(other, _)| other.topic == partition.topic);
+    let has_ordinary_sibling = siblings.any(|(_, other)| {
+        let is_read_once = refetches(other).is_some_and(|it| it.count == 1 && it.first_ms <= own.first_ms);
+        other.worker == progress.worker && (other.committed.is_some() || is_read_once)
+    });
+    own.short_runs < MIN_FETCHES && !has_ordinary_sibling
 }
 
 fn is_passed_over(progress: &Progress, stall: &Stall, now_ms: i64) -> bool {
@@ -105,11 +117,11 @@ fn word(group_id: &str, stuck: &Stuck<'_>, others: &[Stuck<'_>], now_ms: i64) ->
     if others.len() > MAX_NAMED {
         text += &format!(" and {} more", others.len() - MAX_NAMED);
     }
-    let fix = "The application probably fails on this record, or on one in the same batch: see its log. `vltava consume` \
-               shows the record. To skip it, stop the group's consumers and run `vltava groups reset`. The group then \
-               never processes it.";
+    let fix = "The application probably fails on this record, or on a later one that it retries with it. `vltava consume` \
+               shows the record. Skip it only if the application's log names this offset, because the group then never \
+               processes it: stop the group's consumers, and add --execute to `vltava groups reset`.";
     let show = [format!("--partition={index}"), format!("--from={offset}"), "--max=1".to_owned()];
-    let skip = [format!("--topic={topic}:{index}"), format!("--to={}", offset + 1), "--execute".to_owned()];
+    let skip = [format!("--topic={topic}:{index}"), format!("--to={}", offset + 1)];
     let commands = vec![command(&["consume"], &show, topic), command(&["groups", "reset"], &skip, group_id)];
     let subject = Subject::group(group_id).with_topic(topic).with_partition(*index);
     let finding = Finding { commands, ..Finding::new(STUCK, subject, text, fix) };

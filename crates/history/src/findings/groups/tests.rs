@@ -79,6 +79,19 @@ impl App {
         self.visits.push(visit);
     }
 
+    /// A lag exporter asks for the offsets of this topic, and of another one with `others` partitions.
+    fn export(&mut self, others: i32) {
+        let client = Client { user: String::new(), address: "10.0.0.9".to_owned(), client_id: "exporter".to_owned() };
+        let consumer = Arc::new(Consumer { member_id: None, client });
+        let own = self.logs.iter().enumerate().map(|(index, log)| (partition(index), log.committed));
+        for (partition, committed) in
+            own.chain((0..others).map(|index| (Partition { topic: "wide".into(), index }, None)))
+        {
+            let kind = if committed.is_some() { VisitKind::FoundOffset } else { VisitKind::FoundNoOffset };
+            self.visits.push(Visit { kind, consumer: Arc::clone(&consumer), partition, at_ms: self.now_ms });
+        }
+    }
+
     /// Begins at the committed offsets, or else at `reset`.
     fn connect(&mut self, reset: i64) {
         self.leave();
@@ -192,7 +205,9 @@ impl Cluster {
         let partitions = questions.partitions.iter().map(|question| {
             let (app, ..) = self.apps.iter().find(|(app, ..)| app.group_id == question.group_id).unwrap();
             let log = &app.logs[question.partition.index as usize];
-            Reads { readable_end: log.end - log.hidden, readers: log.readers.clone(), ..Reads::default() }
+            let readers =
+                if question.consumer.client.client_id == app.client_id { log.readers.clone() } else { vec![] };
+            Reads { readable_end: log.end - log.hidden, readers, ..Reads::default() }
         });
         let writers = questions.written_topics.iter().flat_map(|topic| {
             [("shop", 30.0), ("cron", 40.0), ("shop", 30.0)].map(|(id, records_per_second)| {
@@ -259,24 +274,110 @@ fn a_consumer_that_retries_one_record_is_stuck() {
     );
     assert_eq!(
         Vec::from_iter(finding.commands.iter().map(|words| words.join(" "))),
-        ["consume --partition=1 --from=3007 --max=1 t", "groups reset --topic=t:1 --to=3008 --execute g"]
+        ["consume --partition=1 --from=3007 --max=1 t", "groups reset --topic=t:1 --to=3008 g"]
     );
+    assert!(finding.fix.contains("only if the application's log names this offset"));
 }
 
 #[test]
 fn a_consumer_that_keeps_crashing_between_two_polls_is_stuck() {
-    let finding = incident(|app, clock, is_bad| {
-        join_and_write(app, clock);
-        if !is_bad {
-            app.is_member = true;
+    for is_exported in [false, true] {
+        let finding = incident(move |app, clock, is_bad| {
+            join_and_write(app, clock);
+            if !is_bad {
+                app.is_member = true;
+                app.consume_all(i64::MAX);
+            } else if clock.every(30 * SECOND) {
+                app.join(0);
+                app.fetch_all();
+                app.leave();
+            }
+            if is_exported && clock.every(15 * SECOND) {
+                app.export(0);
+            }
+        });
+        assert_names(&finding, &["offset 3000 of t-0", r#"client "app""#, "again and again; also stuck: t-1 at 3000"]);
+    }
+}
+
+#[test]
+fn a_lag_exporter_takes_no_room() {
+    let mut cluster = Cluster::default();
+    for index in 0..46 {
+        cluster.start(&format!("g{index}"), "app", |app, clock| {
+            join_and_write(app, clock);
             app.consume_all(i64::MAX);
-        } else if clock.every(30 * SECOND) {
+            app.export(500);
+        });
+    }
+    assert_eq!(cluster.run(15 * SECOND).concat(), []);
+    assert_eq!(cluster.watch.groups.values().map(|group| group.partitions.len()).sum::<usize>(), 46 * PARTITIONS);
+    let (workers, member) = (cluster.watch.workers(), cluster.apps[0].0.consumer(false).client.clone());
+    let exporter = Client { client_id: "exporter".to_owned(), ..member.clone() };
+    assert!(!workers.is_relevant("g0", &exporter, VisitKind::FoundNoOffset));
+    assert!(workers.is_relevant("g0", &exporter, VisitKind::FoundOffset));
+    assert!(workers.is_relevant("g0", &member, VisitKind::FoundNoOffset));
+    assert!(workers.is_relevant("new", &member, VisitKind::FoundNoOffset));
+}
+
+#[test]
+fn groups_beyond_the_limit_are_counted() {
+    let group = |group_id: &str| Observation {
+        group_id: group_id.to_owned(),
+        partitions: (0..MAX_PARTITIONS).map(|index| (partition(index), Position::default())).collect(),
+        ..Observation::default()
+    };
+    let mut watch = Watch::default();
+    watch.observe(vec![group("a"), group("b"), group("c")], 0);
+    assert_names(&watch.findings(0, 0)[0], &["2 of its groups get no findings"]);
+    watch.observe(vec![group("b")], 5000);
+    assert_eq!(watch.findings(5000, 5000), []);
+}
+
+#[test]
+fn a_consumer_without_offsets_that_never_gets_to_the_end_is_stuck() {
+    let finding = incident(|app, clock, is_bad| {
+        if clock.ms == 5 * MINUTE {
+            app.write(1000);
             app.join(0);
-            app.fetch_all();
-            app.leave();
+        }
+        if is_bad {
+            for index in 0..PARTITIONS {
+                app.seek(index, 0);
+                app.reader(index).run_end = 100;
+            }
+        } else if app.is_member {
+            app.consume_all(i64::MAX);
         }
     });
-    assert_names(&finding, &["offset 3000 of t-0", "again and again; also stuck: t-1 at 3000"]);
+    assert_names(&finding, &["offset 0 of t-0", "again and again"]);
+}
+
+#[test]
+fn a_client_that_commits_only_its_starting_point_is_named() {
+    let finding = incident(|app, clock, is_bad| {
+        if clock.ms == 5 * MINUTE {
+            app.connect(0);
+            app.consume_all(0);
+        }
+        if clock.ms >= 5 * MINUTE {
+            app.write(clock.records(10));
+            if is_bad { app.fetch_all() } else { app.consume_all(i64::MAX) }
+        }
+    });
+    assert_eq!(finding.kind.name, "consumer-not-committing");
+    assert!(finding.fix.contains("long intervals"));
+}
+
+#[test]
+fn rereads_and_resumed_batch_sinks_raise_nothing() {
+    for kind in REREADS_OR_RESUMES {
+        for seed in 0..6 {
+            let mut cluster = Cluster::default();
+            cluster.start("g", "app", rereads_or_resumes(kind, Random(seed)));
+            assert_eq!(cluster.run(HOUR).concat(), [], "{kind} {seed}");
+        }
+    }
 }
 
 #[test]
@@ -369,12 +470,18 @@ fn a_client_that_has_left_is_not_blamed_for_another_with_its_id() {
     assert_eq!(cluster.run(HOUR).concat(), []);
 }
 
-/// The former group reads 600 records of each partition. The new one begins at `start`, ten minutes later.
+/// The former group reads 600 records of each partition. The new one begins at `start`, ten minutes later. A lag exporter
+/// watches both.
 fn rename(former: (&str, &str), new: (&str, &str), start: i64) -> (Cluster, Vec<Finding>) {
     let mut cluster = Cluster::default();
     cluster.start(former.0, former.1, |app, clock| {
         join_and_write(app, clock);
-        if clock.ms < MINUTE { app.consume_all(i64::MAX) } else { app.leave() }
+        if clock.ms < MINUTE {
+            app.consume_all(i64::MAX)
+        } else {
+            app.leave()
+        }
+        app.export(0);
     });
     cluster.run(10 * MINUTE);
     cluster.start(new.0, new.1, move |app, clock| {
@@ -383,6 +490,7 @@ fn rename(former: (&str, &str), new: (&str, &str), start: i64) -> (Cluster, Vec<
             app.join(start);
         }
         app.consume_all(i64::MAX);
+        app.export(0);
     });
     let findings = cluster.run(12 * MINUTE).pop().unwrap();
     (cluster, findings)
@@ -439,6 +547,46 @@ const HEALTHY: [&str; 16] = [
     "no-commits",
     "off-by-one",
 ];
+
+const REREADS_OR_RESUMES: [&str; 5] = ["snapshot", "cache", "cron-off-by-one", "resumed-sink", "resumed-assigner"];
+
+fn rereads_or_resumes(kind: &'static str, mut random: Random) -> impl FnMut(&mut App, Clock) {
+    let is_sink = kind.starts_with("resumed");
+    let write_ms = if is_sink { SECOND } else { [SECOND, 7 * MINUTE, 100 * HOUR][random.within(0..3) as usize] };
+    move |app, clock| {
+        let start = if kind == "resumed-assigner" { App::connect } else { App::join };
+        if clock.is_first() {
+            app.write(20);
+            start(app, 0);
+            if is_sink {
+                app.consume_all(i64::MAX);
+                start(app, 0);
+            }
+        }
+        app.write(if clock.every(write_ms) { 3 } else { 0 });
+        match kind {
+            _ if is_sink && clock.every(3 * MINUTE) => app.consume_all(i64::MAX),
+            _ if is_sink => app.fetch_all(),
+            "cache" => {
+                if clock.every(25 * SECOND) {
+                    (0..PARTITIONS).for_each(|index| app.seek(index, 0));
+                }
+                app.fetch_all();
+            }
+            _ if clock.every(25 * SECOND) => {
+                app.join(0);
+                app.fetch_all();
+                if kind == "cron-off-by-one" {
+                    app.logs.iter_mut().for_each(|log| log.committed = Some(log.end - 1));
+                }
+            }
+            _ => app.leave(),
+        }
+        if clock.every(15 * SECOND) {
+            app.export(2);
+        }
+    }
+}
 
 fn healthy(kind: &'static str, mut random: Random) -> impl FnMut(&mut App, Clock) {
     let rate = random.within(1..200);
@@ -519,6 +667,9 @@ fn a_healthy_cluster_stays_quiet_for_a_week() {
             let name = format!("{kind}-{episode}");
             cluster.start(&name, &name, healthy(kind, Random(random.within(0..1 << 30) as u64)));
         }
+        let kind = REREADS_OR_RESUMES[episode % REREADS_OR_RESUMES.len()];
+        let name = format!("{kind}-{episode}");
+        cluster.start(&name, &name, rereads_or_resumes(kind, Random(episode as u64)));
         let step_ms = [5, 5, 10, 30][random.within(0..4) as usize] * SECOND;
         for _ in 0..2 * HOUR / step_ms {
             if random.within(0..HOUR / step_ms) == 0 {

@@ -50,7 +50,8 @@ pub(super) fn find(group_id: &str, group: &Group, now_ms: i64) -> Option<Finding
     }
     text += &format!(", so the group will repeat up to {records} records at a restart");
     let fix = "Check the application's enable.auto.commit and its calls to commit, and look in its log for commits that \
-               fail. `vltava groups describe` shows the committed offsets.";
+               fail. If it commits at long intervals by design, as a batch sink does, nothing is wrong. `vltava groups \
+               describe` shows the committed offsets.";
     let commands = vec![command(&["groups", "describe"], &[], group_id)];
     let finding = Finding::new(NOT_COMMITTING, Subject::group(group_id).with_topic(topic), text, fix);
     let finding = Finding { commands, ..finding };
@@ -71,7 +72,10 @@ fn judge<'a>(consumer: &'a Consumer, partitions: &[(&'a Partition, &Progress)]) 
         patience_ms = patience_ms.max(progress.patience_ms());
         has_known_habits |= progress.has_known_habits();
     }
-    let has_never_committed = read.iter().all(|(_, progress, it)| it.has_never_committed && !progress.is_inherited);
+    // This client has committed its starting point, and nothing since. One that resumes may be a batch sink.
+    let has_never_committed = read
+        .iter()
+        .all(|(_, progress, it)| it.has_never_committed && progress.role == Role::Committer && !progress.is_inherited);
     if !has_known_habits && !has_never_committed {
         patience_ms = patience_ms.max(UNKNOWN_HABITS_MS);
     }
