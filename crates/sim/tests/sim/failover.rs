@@ -25,6 +25,10 @@ fn check<F: Future<Output = turmoil::Result> + 'static>(seeds: u64, scenario: fn
     for seed in 0..seeds {
         let properties = [("offsets.topic.num.partitions".to_owned(), "3".to_owned())].into();
         operator::run(&ClusterOptions { properties, ..ClusterOptions::new(seed) }, |operator| async move {
+            // A broker that is still fenced would lead nothing.
+            while !are_all_unfenced().await {
+                sleep(SECOND / 10).await;
+            }
             while Client::new(BOOTSTRAP, Options::default()).create_topic("t", 3, 3, &[]).await.is_err() {
                 sleep(SECOND / 10).await;
             }
@@ -33,6 +37,11 @@ fn check<F: Future<Output = turmoil::Result> + 'static>(seeds: u64, scenario: fn
             scenario(operator, seed).await
         });
     }
+}
+
+async fn are_all_unfenced() -> bool {
+    let response = Client::new(BOOTSTRAP, Options::default()).metadata(None, false).await;
+    response.is_ok_and(|response| response.brokers.len() == 3)
 }
 
 async fn connect(broker: i32) -> turmoil::Result<Connection> {

@@ -694,7 +694,8 @@ fn replicas_share_a_rack_only_if_no_other_can_take_one() {
 fn place(facts: &mut Facts, racks: &str) {
     let template = broker(facts, 1).clone();
     for (id, rack) in (1..).zip(racks.chars()) {
-        facts.brokers.insert(id, Broker { rack: (rack != '-').then(|| rack.to_string()), ..template.clone() });
+        let rack = (rack != '-').then(|| rack.to_string());
+        facts.brokers.insert(id, Broker { rack, address: format!("b{id}:9092"), ..template.clone() });
     }
 }
 
