@@ -144,6 +144,32 @@ items:
     tool.apply(text, "--check")
 
 
+def kafka_user(name, spec="", metadata=""):
+    return f"---\nkind: KafkaUser\nmetadata: {{name: {name}, {metadata}}}\nspec: {{{spec}}}\n"
+
+
+SCRAM, CERTIFICATE = "authentication: {type: scram-sha-512}", "authentication: {type: tls-external}"
+RIGHTS = ("authorization: {type: simple, acls: [{resource: {type: topic, name: a}, operations: [Read]}]}, "
+          "quotas: {producerByteRate: 1000}")
+
+
+@pytest.mark.parametrize("later", [CERTIFICATE, ""])
+def test_a_strimzi_user_loses_what_its_resource_no_longer_has(tool, later):
+    password = "users: [{name: contractor, password: {env: SECRET}}]\n"
+    tool.apply(kafka_user("bystander", f"{CERTIFICATE}, {RIGHTS}"), "--yes")
+    tool.apply(kafka_user("contractor", f"{CERTIFICATE}, {RIGHTS}"), "--yes")
+    tool.apply(password + kafka_user("contractor", f"{SCRAM}, {RIGHTS}"), "--yes", "--allow-destructive")
+    exported = tool.run("export").stdout
+    assert exported.count("contractor") == 3 and "CN=contractor" not in exported
+
+    bare = kafka_user("contractor", later)
+    tool.apply(bare, "--check", code=DRIFT)
+    assert "needs --allow-destructive" in tool.apply(bare, "--yes", code=1).stderr
+    tool.apply(bare, "--yes", "--allow-destructive", "--prune")
+    exported = tool.run("export").stdout
+    assert "contractor" not in exported and exported.count("CN=bystander") == 2
+
+
 @pytest.mark.long
 def test_no_unit_shortens_retention_without_the_flag(make_cluster, tmp_path):
     tool = Tool(tmp_path, "-b", make_cluster(1, log_retention_ms=100 * 3_600_000).bootstrap)

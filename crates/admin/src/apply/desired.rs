@@ -16,7 +16,7 @@ pub const HIDDEN: &str = "<hidden>";
 /// Names the default user, client id or address of quotas.
 pub const DEFAULT_ENTITY: &str = "<default>";
 
-/// A section is `None` if no file has it. Such a section is neither read from the cluster nor pruned.
+/// A section is `None` if no file has it. Such a section is not pruned.
 #[derive(Default)]
 pub struct Desired {
     pub(super) topics: Option<BTreeMap<String, Topic>>,
@@ -26,6 +26,8 @@ pub struct Desired {
     pub(super) users: Option<BTreeMap<String, User>>,
     /// Strimzi's users, whose credentials are neither set nor pruned.
     pub(super) foreign_users: BTreeSet<String>,
+    /// The `KafkaUser`s. Each has only the password, ACLs and quotas that the files give it, under both of its names.
+    pub(super) strimzi_users: BTreeMap<String, Place>,
     pub(super) acls: Option<BTreeMap<AclBinding, Place>>,
     /// The principals that are to have no other ACLs.
     pub(super) principals: BTreeMap<String, Place>,
@@ -106,6 +108,15 @@ impl Desired {
     pub const fn has_schemas_section(&self) -> bool {
         self.schemas.is_some()
     }
+}
+
+/// A `KafkaUser`'s name when it logs in with a password, and with a certificate.
+pub(super) fn login_names(user: &str) -> [String; 2] {
+    [user.to_owned(), format!("CN={user}")]
+}
+
+pub(super) fn quota_entity(user: String) -> QuotaEntity {
+    [("user".to_owned(), Some(user))].into()
 }
 
 impl Place {

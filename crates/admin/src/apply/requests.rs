@@ -14,9 +14,11 @@ use vltava_protocol::messages::{
     CreatePartitionsRequest, CreateTopicsRequest, DescribeClusterRequest, IncrementalAlterConfigsRequest,
     RequestResponsePair, StrBytes,
 };
+use vltava_types::ErrorCode;
 
 use super::desired::Resource;
 use super::step::Alteration;
+use crate::failures::Failed;
 
 /// The items of one request. Each request has the whole time limit.
 pub const BATCH: usize = 100;
@@ -105,6 +107,16 @@ pub async fn may_alter_cluster(admin: &mut Admin) -> Result<bool, AdminError> {
     let request = make!(DescribeClusterRequest { include_cluster_authorized_operations: true });
     let operations = call(admin, None, DESCRIBE_CLUSTER_VERSION, &request).await?.cluster_authorized_operations;
     Ok(operations == i32::MIN || (operations & Operation::bit_field([Operation::Alter])) != 0)
+}
+
+/// Whether the caller lacks a right.
+pub const fn is_denial(error: &ApiError) -> bool {
+    use ErrorCode::{ClusterAuthorizationFailed, GroupAuthorizationFailed, TopicAuthorizationFailed};
+    matches!(error.code, ClusterAuthorizationFailed | GroupAuthorizationFailed | TopicAuthorizationFailed)
+}
+
+pub fn has_denial(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref::<Failed>(), Some(Failed { cause: AdminError::Api(cause), .. }) if is_denial(cause))
 }
 
 fn outcome(name: &str, code: i16, message: Option<&StrBytes>) -> (String, Result<(), ApiError>) {

@@ -15,7 +15,7 @@ use vltava_types::ErrorCode;
 
 use super::desired::{Desired, Resource};
 use super::plan::is_internal;
-use super::requests::BATCH;
+use super::requests::{BATCH, has_denial};
 use crate::failures::cannot;
 use crate::lookup::topic_name;
 
@@ -46,6 +46,8 @@ pub struct State {
     pub levels: BTreeMap<String, Level>,
     /// Only for an export: every version, after those that it refers to.
     pub versions: Vec<Registered>,
+    /// What could not be compared with the files.
+    pub warnings: Vec<String>,
     pub(super) subjects: BTreeSet<String>,
     /// The indexes of the files' schemas that are registered.
     pub(super) registered: BTreeSet<usize>,
@@ -88,18 +90,22 @@ impl State {
         if desired.configs.keys().any(|resource| matches!(resource, Resource::Cluster | Resource::Broker(_))) {
             state.is_unused = is_unused(admin, state.caller.as_deref()).await;
         }
-        if desired.users.is_some() {
-            state.read_users(admin).await?;
+        let has_strimzi_users = !desired.strimzi_users.is_empty();
+        if desired.users.is_some() || has_strimzi_users {
+            let read = state.read_users(admin).await;
+            state.check_read(read, desired.users.is_some())?;
         }
-        if desired.acls.is_some() {
-            state.read_acls(admin).await?;
+        if desired.acls.is_some() || has_strimzi_users {
+            let read = state.read_acls(admin).await;
+            state.check_read(read, desired.acls.is_some())?;
         }
-        if desired.users.is_some() || desired.acls.is_some() {
+        if desired.users.is_some() || desired.acls.is_some() || has_strimzi_users {
             // The caller may lack the right to know. No principal then counts as a super user.
             state.authorizer = crate::authorizer::read(admin, None).await.unwrap_or_default();
         }
-        if desired.quotas.is_some() {
-            state.read_quotas(admin).await?;
+        if desired.quotas.is_some() || has_strimzi_users {
+            let read = state.read_quotas(admin).await;
+            state.check_read(read, desired.quotas.is_some())?;
         }
         if let Some((registry, schemas)) = registry.zip(desired.schemas.as_ref()) {
             state.subjects = registry.subjects(false).await.context("cannot list subjects")?.into_iter().collect();
@@ -150,6 +156,17 @@ impl State {
             state.versions = in_order_of_use(histories.context("cannot read schemas")?);
         }
         Ok(state)
+    }
+
+    /// The caller needs no right for a section that only a `KafkaUser`'s omissions concern.
+    fn check_read(&mut self, read: anyhow::Result<()>, is_listed: bool) -> anyhow::Result<()> {
+        match read {
+            Err(error) if !is_listed && has_denial(&error) => {
+                self.warnings.push(format!("{error}; each KafkaUser keeps those that it has"));
+                Ok(())
+            }
+            read => read,
+        }
     }
 
     async fn read_topics(&mut self, admin: &mut Admin) -> anyhow::Result<()> {

@@ -63,6 +63,9 @@ pub async fn run(arguments: &Arguments, console: &mut Console<'_>) -> anyhow::Re
         None
     };
     let state = State::read(&mut admin, registry.as_ref(), &desired, caller(common)?).await?;
+    for warning in &state.warnings {
+        console.complain(format_args!("warning: {warning}"))?;
+    }
     let plan = apply::plan(&desired, &state, arguments.prune);
     if !plan.steps.is_empty() || common.output != Format::Table {
         // A closed pipe must not pass for success.

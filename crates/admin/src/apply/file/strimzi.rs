@@ -6,7 +6,7 @@ use vltava_acl::{CLUSTER_NAME, ResourceType};
 
 use super::yaml::Node;
 use super::{ACL_RESOURCES, Outcome, Rule};
-use crate::apply::desired::{Desired, Resource, Settings};
+use crate::apply::desired::{Desired, Resource, Settings, login_names, quota_entity};
 use crate::apply::plan::is_internal;
 
 const QUOTAS: [(&str, &str); 4] = [
@@ -79,7 +79,12 @@ fn topic(desired: &mut Desired, metadata: &Node, spec: Option<&Node>) -> Outcome
 fn user(desired: &mut Desired, metadata: &Node, spec: Option<&Node>) -> Outcome {
     spec.map_or(Ok(()), |spec| spec.check_keys(&["authentication", "authorization", "quotas", "template"]))?;
     let field = |key: &str| spec?.get(key);
-    let mut name = metadata.require("name")?.name()?.to_owned();
+    let written = metadata.require("name")?;
+    let mut name = written.name()?.to_owned();
+    desired.strimzi_users.insert(name.clone(), written.place.clone());
+    for login in login_names(&name) {
+        desired.principals.entry(format!("User:{login}")).or_insert_with(|| written.place.clone());
+    }
     if let Some(node) = field("authentication") {
         let types = [
             ("tls", Authentication::Tls),
@@ -114,7 +119,7 @@ fn user(desired: &mut Desired, metadata: &Node, spec: Option<&Node>) -> Outcome 
     if let Some(quotas) = field("quotas") {
         quotas.check_keys(&QUOTAS.map(|(key, _)| key))?;
         let limits = QUOTAS.into_iter().filter_map(|(key, kafka_key)| Some((kafka_key, quotas.get(key)?)));
-        desired.add_quota([("user".to_owned(), Some(name))].into(), limits, &quotas.place)?;
+        desired.add_quota(quota_entity(name), limits, &quotas.place)?;
     }
     Ok(())
 }

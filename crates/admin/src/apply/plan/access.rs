@@ -6,15 +6,23 @@ use std::net::Ipv4Addr;
 use vltava_acl::{AclBinding, AclSet, CLUSTER_NAME, Operation, Permission, Requester, Resource, ResourceType};
 use vltava_security::sasl::{ScramMechanism, scram};
 
-use crate::apply::desired::Desired;
+use crate::apply::desired::{Desired, login_names, quota_entity};
 use crate::apply::state::State;
 use crate::apply::step::{Change, Stage, Step};
 
 pub fn quotas(desired: &Desired, state: &State, prune: bool) -> Vec<Step> {
-    let Some(listed) = &desired.quotas else { return vec![] };
+    let mut managed = BTreeMap::new();
+    if prune && desired.quotas.is_some() {
+        managed.extend(state.quotas.keys().map(|entity| (entity.clone(), None)));
+    }
+    for (user, place) in &desired.strimzi_users {
+        managed.extend(login_names(user).map(|name| (quota_entity(name), Some(place))));
+    }
+    managed.extend(desired.quotas.iter().flatten().map(|(entity, quota)| (entity.clone(), Some(&quota.place))));
     let (mut steps, none) = (vec![], BTreeMap::new());
-    for entity in BTreeSet::from_iter(listed.keys().chain(state.quotas.keys().filter(|_| prune))) {
-        let (quota, current) = (listed.get(entity), state.quotas.get(entity).unwrap_or(&none));
+    for (entity, place) in &managed {
+        let quota = desired.quotas.as_ref().and_then(|listed| listed.get(entity));
+        let current = state.quotas.get(entity).unwrap_or(&none);
         let wanted = quota.map_or(&none, |quota| &quota.limits);
         let keys = BTreeSet::from_iter(wanted.keys().chain(current.keys())).into_iter();
         let changed = keys.filter(|key| wanted.get(*key) != current.get(*key));
@@ -22,14 +30,15 @@ pub fn quotas(desired: &Desired, state: &State, prune: bool) -> Vec<Step> {
         if !limits.is_empty() {
             let danger = limits.iter().find(|(_, limit)| limit.is_none()).map(|(key, _)| format!("deletes {key}"));
             let change = Change::Quota { entity: entity.clone(), limits };
-            steps.push(Step { danger, ..Step::new(Stage::Quotas, quota.map(|quota| &quota.place), change) });
+            steps.push(Step { danger, ..Step::new(Stage::Quotas, *place, change) });
         }
     }
     steps
 }
 
 pub fn users(desired: &Desired, state: &State, prune: bool) -> Vec<Step> {
-    let Some(listed) = &desired.users else { return vec![] };
+    let nobody = BTreeMap::new();
+    let (listed, prune) = (desired.users.as_ref().unwrap_or(&nobody), prune && desired.users.is_some());
     let (mut steps, none) = (vec![], BTreeMap::new());
     for (name, user) in listed {
         let (stored, place) = (state.users.get(name).unwrap_or(&none), Some(&user.place));
@@ -61,18 +70,20 @@ pub fn users(desired: &Desired, state: &State, prune: bool) -> Vec<Step> {
             steps.push(Step { obstacle, ..Step::deletion(Stage::Users, place, change) });
         }
     }
-    for (name, stored) in state.users.iter().filter(|_| prune) {
+    for (name, stored) in &state.users {
+        let place = desired.strimzi_users.get(name);
         let is_spared = desired.foreign_users.contains(name) || is_protected(&format!("User:{name}"), state);
-        if !listed.contains_key(name) && !is_spared {
+        if (prune || place.is_some()) && !listed.contains_key(name) && !is_spared {
             let change = |&mechanism: &ScramMechanism| Change::DeleteCredential { user: name.clone(), mechanism };
-            steps.extend(stored.keys().map(|mechanism| Step::deletion(Stage::Users, None, change(mechanism))));
+            steps.extend(stored.keys().map(|mechanism| Step::deletion(Stage::Users, place, change(mechanism))));
         }
     }
     steps
 }
 
 pub fn acls(desired: &Desired, state: &State, prune: bool) -> Vec<Step> {
-    let Some(listed) = &desired.acls else { return vec![] };
+    let none = BTreeMap::new();
+    let (listed, prune) = (desired.acls.as_ref().unwrap_or(&none), prune && desired.acls.is_some());
     let add = |(acl, place): (&AclBinding, _)| Step::new(Stage::NewAcls, Some(place), Change::AddAcl(acl.clone()));
     let Some(current) = &state.acls else {
         let obstacle = || Some("the brokers have no authorizer; set authorizer.class.name".to_owned());
