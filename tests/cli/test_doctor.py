@@ -177,7 +177,8 @@ def test_certificates_and_permissions(tmp_path):
     cluster = SecureCluster(tmp_path, authorizer=True)
     store = key_store(cluster.broker(1))
     renewed = store.read_bytes()
-    store.write_bytes(certificates.shared().issue("expiring", subject="/CN=node-1", days=2).key_store().read_bytes())
+    expiring = certificates.shared().issue_dated("expiring", "/CN=node-1", hours=90 * 24, hours_left=48)
+    store.write_bytes(expiring.key_store().read_bytes())
     with running(cluster):
         admin, bob = (Shell(cluster.bootstrap, "--command-config", str(cluster.access(user).write(tmp_path / user)))
                       for user in ("admin", "bob"))

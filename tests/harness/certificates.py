@@ -14,6 +14,7 @@ import secrets
 import shutil
 import subprocess
 import tempfile
+import time
 from collections.abc import Sequence
 from pathlib import Path
 from .kafka import QUICK_START_JDK_TOOL
@@ -87,6 +88,26 @@ class Authority(Identity):
                               *(("-extfile", extensions) if version == 3 else ()))
         identity.certificate.write_text(certificate + self.chain)
         self.issued[name] = request
+        return identity
+
+    def issue_dated(self, name: str, subject: str, hours: float = 24, hours_left: float | None = None,
+                    usages: str = "serverAuth,clientAuth", names: str = "DNS:localhost,IP:127.0.0.1",
+                    key: Sequence[str] = EC) -> Identity:
+        """A certificate with a lifetime of `hours`, of which `hours_left` remain. By default it is new."""
+        identity, work = Identity(self.directory, name), Path(tempfile.mkdtemp(dir=self.directory))
+        end = time.time() + 3600 * (hours if hours_left is None else hours_left) - 1
+        start_date, end_date = (time.strftime("%Y%m%d%H%M%SZ", time.gmtime(at)) for at in (end - 3600 * hours, end))
+        openssl("req", "-new", *key, "-nodes", "-subj", subject, "-keyout", identity.key, "-out", work / "request")
+        (work / "index").touch()
+        # RFC 5280 makes the names critical if there is no subject.
+        (work / "settings").write_text(
+            f"[own]\ndatabase={work}/index\nnew_certs_dir={work}\nrand_serial=yes\ndefault_md=sha256\npolicy=any\n"
+            f"x509_extensions=leaf\n[any]\n[leaf]\nkeyUsage=critical,digitalSignature\nextendedKeyUsage={usages}\n"
+            f"subjectAltName={'critical,' if subject == '/' else ''}{names}\n")
+        certificate = openssl("ca", "-batch", "-notext", "-preserveDN", "-config", work / "settings", "-name", "own",
+                              "-cert", self.certificate, "-keyfile", self.key, "-in", work / "request",
+                              "-startdate", start_date, "-enddate", end_date)
+        identity.certificate.write_text(certificate + self.chain)
         return identity
 
     def trust_store(self, kind: str = "PEM") -> Path:

@@ -14,7 +14,7 @@ from test_sasl import Key, Server
 from harness import sasl
 from harness.certificates import EC, openssl
 from harness.connect import write_properties
-from harness.processes import binary
+from harness.processes import binary, running
 
 # Name: the token's header and claims, the key's members, and the listener's settings.
 PROVIDERS = {
@@ -51,6 +51,7 @@ PROVIDERS = {
     ),
 }
 KEY_ID = "a+b/c="
+STRIMZI = "io.strimzi.kafka.oauth.server"
 
 
 class Provider(ThreadingHTTPServer):
@@ -146,6 +147,32 @@ def test_tokens(server, provider, name):
     server.await_log("logged in", f"User:{claims[settings.get('sub.claim.name', 'sub')]}")
     assert not accepts(iss="https://other.example/")
     assert accepts(aud="other") == (name == "cognito")
+
+
+def test_a_listener_of_strimzi(tmp_path, provider, monkeypatch):
+    options = ('oauth.username.claim="preferred_username" oauth.groups.claim="$.groups" '
+               f'oauth.jwks.endpoint.uri="{provider.url}/keycloak" '
+               'oauth.custom.claim.check="\'kafka-user\' in @.realm_access.roles"')
+    entry = f"{sasl.MODULES}.oauthbearer.OAuthBearerLoginModule required {options};"
+    monkeypatch.setenv("OAUTH_VALID_ISSUER_URI", "https://keycloak.example/")
+    server = Server(tmp_path, ["STRIMZI", "KAFKA"], **{
+        "sasl.enabled.mechanisms": "OAUTHBEARER",
+        "principal.builder.class": f"{STRIMZI}.OAuthKafkaPrincipalBuilder",
+        "listener.name.strimzi.oauthbearer.sasl.server.callback.handler.class":
+            f"{STRIMZI}.JaasServerOauthValidatorCallbackHandler",
+        "listener.name.strimzi.oauthbearer.sasl.jaas.config": entry,
+        "listener.name.kafka.oauthbearer.sasl.jaas.config": entry,
+        "listener.name.kafka.sasl.oauthbearer.jwks.endpoint.url": f"{provider.url}/keycloak",
+        "listener.name.kafka.sasl.oauthbearer.expected.issuer": "https://keycloak.example/",
+        "listener.name.kafka.sasl.oauthbearer.expected.audience": "kafka",
+    })
+    with running(server.cluster):
+        role = {"realm_access": {"roles": ["kafka-user"]}}
+        for listener, user in [("STRIMZI", "service-account-app"), ("KAFKA", "0b6f")]:
+            for changes, expected in [(role, True), ({}, False), (role | {"iss": "https://other.example/"}, False)]:
+                assert server.accepts("OAUTHBEARER", "", provider.token("keycloak", **changes), listener) == expected
+            server.await_log("logged in", listener, f"User:{user}")
+        server.await_log("have no effect", "oauth.username.claim")
 
 
 def test_a_scope_may_append_a_parameter(log_in):

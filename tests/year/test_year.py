@@ -64,9 +64,9 @@ class Life:
 
     def renew_certificate(self):
         new = self.key_store.with_suffix(".new")
-        new.write_bytes(self.authority.issue(f"node-{self.day}", "/CN=node", days=33).key_store().read_bytes())
+        new.write_bytes(self.authority.issue(f"node-{self.day}", "/CN=node", days=16).key_store().read_bytes())
         new.replace(self.key_store)
-        self.certificate_ends = self.day + 33
+        self.certificate_ends = self.day + 16
 
     def live_a_day(self, night):
         self.applications.work(self.day)
@@ -106,7 +106,7 @@ class Life:
     def check_findings(self):
         found = [it for it in doctor.findings(self.cluster.bootstrap) if re.search(doctor.ANY_FAULT, it)]
         warnings = [it for it in found if re.search("certificate CN=node of node . expires", it)]
-        assert len(warnings) == (3 if self.certificate_ends - self.day < 21 else 0), found
+        assert len(warnings) == (3 if self.certificate_ends - self.day < 16 / 7 else 0), found
         if not all(re.search(INJECTED, it) for it in found):
             doctor.wait_cleared(self.cluster, rf"{doctor.ANY_FAULT}(?!.*({INJECTED}))")
         if warnings:

@@ -14,7 +14,7 @@ use vltava_peer::security::{Credentials, probe, refusals};
 use vltava_peer::server::Acceptor;
 use vltava_security::sasl::scram::{INITIAL_USERS, InitialUser};
 use vltava_security::sasl::{self, JaasFile, ScramCredential};
-use vltava_security::tls::{self, CertificateInfo};
+use vltava_security::tls::{self, CertificateInfo, DatedCertificate};
 
 use crate::config::{BrokerConfig, CONSOLE_LISTENER_NAME, NodeListener, SecurityProtocol};
 
@@ -68,7 +68,10 @@ impl Security {
             }
         }
         let console = console_tls(config)?.filter(|_| !listeners.contains_key(CONSOLE_LISTENER_NAME));
-        Ok(Self { config: config.clone(), node_listeners, listeners, credentials, console, images: Arc::default() })
+        let security =
+            Self { config: config.clone(), node_listeners, listeners, credentials, console, images: Arc::default() };
+        security.require_client_usage();
+        Ok(security)
     }
 
     /// The settings that this was loaded from.
@@ -127,6 +130,7 @@ impl Security {
     async fn probe_nodes(&self) {
         let mut probed_reloads = 0;
         loop {
+            self.require_client_usage();
             tokio::time::sleep(PROBE_INTERVAL).await;
             let reloads: u64 = self.credentials.iter().filter_map(Credentials::tls).map(tls::Connector::reloads).sum();
             let refused = refusals();
@@ -134,6 +138,35 @@ impl Security {
             nodes.retain(|node| reloads != probed_reloads || refused.iter().any(|(endpoint, _)| endpoint == node));
             probed_reloads = reloads;
             futures::future::join_all(nodes.iter().map(probe)).await;
+        }
+    }
+
+    /// Keeps a renewal without the usage `clientAuth` from replacing a certificate that this node presents to others.
+    /// The listener keeps it too, because its names decide who is a node.
+    fn require_client_usage(&self) {
+        let image = self.images.get().map(|images| Arc::clone(&images.borrow()));
+        let brokers = image.iter().flat_map(|image| image.brokers.values());
+        let others = Vec::from_iter(brokers.filter(|node| node.broker_id != self.config.node_id));
+        if self.config.is_alone() && others.is_empty() {
+            return;
+        }
+        for credentials in &self.credentials {
+            let name = credentials.listener();
+            let is_for_nodes = self.node_listeners.iter().any(|listener| listener.name == name)
+                || others.iter().any(|node| node.listeners.get(name) == Some(&node.peer));
+            let Some(connector) = credentials.tls().filter(|_| is_for_nodes) else { continue };
+            let acceptor = self.listener(name).and_then(|listener| listener.tls());
+            let is_presented = match acceptor {
+                Some(acceptor) => acceptor.client_auth() != tls::ClientAuth::None,
+                // Only the controllers may have the setting.
+                None => {
+                    credentials.login().is_none() || self.config.prefixed_setting(name, "ssl.client.auth").is_some()
+                }
+            };
+            if is_presented {
+                connector.require_client_usage();
+                acceptor.into_iter().for_each(tls::Acceptor::require_client_usage);
+            }
         }
     }
 
@@ -179,12 +212,20 @@ impl Security {
     /// The certificates in use, each with the name of its listener.
     #[must_use]
     pub fn certificates(&self) -> Vec<(&str, CertificateInfo)> {
-        let bound =
-            self.listeners.values().filter_map(|listener| Some((listener.name(), listener.tls()?.certificates())));
+        self.dated_certificates().into_iter().map(|(listener, dated)| (listener, dated.info)).collect()
+    }
+
+    /// As [`Self::certificates`], with their lifetimes.
+    #[must_use]
+    pub fn dated_certificates(&self) -> Vec<(&str, DatedCertificate)> {
+        let bound = self
+            .listeners
+            .values()
+            .filter_map(|listener| Some((listener.name(), listener.tls()?.dated_certificates())));
         let outgoing = self.credentials.iter().filter(|credentials| self.listener(credentials.listener()).is_none());
         let outgoing =
-            outgoing.filter_map(|credentials| Some((credentials.listener(), credentials.tls()?.certificates())));
-        let console = self.console.iter().map(|tls| (CONSOLE_LISTENER_NAME, tls.certificates()));
+            outgoing.filter_map(|credentials| Some((credentials.listener(), credentials.tls()?.dated_certificates())));
+        let console = self.console.iter().map(|tls| (CONSOLE_LISTENER_NAME, tls.dated_certificates()));
         bound
             .chain(outgoing)
             .chain(console)

@@ -157,6 +157,12 @@ impl Connection {
     /// The certificates that the broker presented, its own first. Empty without TLS.
     #[must_use]
     pub fn peer_certificates(&self) -> Vec<CertificateInfo> {
+        self.dated_peer_certificates().into_iter().map(|dated| dated.info).collect()
+    }
+
+    /// As [`Self::peer_certificates`], with their lifetimes.
+    #[must_use]
+    pub fn dated_peer_certificates(&self) -> Vec<vltava_security::tls::DatedCertificate> {
         self.transport.peer_certificates()
     }
 

@@ -59,6 +59,12 @@ impl Security {
         self.tls.as_ref().map(tls::Connector::certificates).unwrap_or_default()
     }
 
+    /// As [`Self::certificates`], with their lifetimes.
+    #[must_use]
+    pub fn dated_certificates(&self) -> Vec<tls::DatedCertificate> {
+        self.tls.as_ref().map(tls::Connector::dated_certificates).unwrap_or_default()
+    }
+
     #[must_use]
     pub const fn protocol(&self) -> SecurityProtocol {
         match (&self.tls, &self.sasl) {

@@ -5,7 +5,7 @@ use std::io;
 use bytes::BytesMut;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use vltava_host::net::TcpStream;
-use vltava_security::tls::{CertificateInfo, ClientStream, Connector, HandshakeError};
+use vltava_security::tls::{ClientStream, Connector, DatedCertificate, HandshakeError};
 
 use crate::ClientError;
 
@@ -57,10 +57,10 @@ impl Transport {
         if count == 0 { Err(ClientError::Closed) } else { Ok(()) }
     }
 
-    pub(crate) fn peer_certificates(&self) -> Vec<CertificateInfo> {
+    pub(crate) fn peer_certificates(&self) -> Vec<DatedCertificate> {
         match self {
             Self::Plain(_) | Self::Given(_) => vec![],
-            Self::Tls(stream) => CertificateInfo::of_server(stream),
+            Self::Tls(stream) => DatedCertificate::of_server(stream),
         }
     }
 

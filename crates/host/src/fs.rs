@@ -1,6 +1,7 @@
 //! File access: the API of `std::fs`, plus the operations that durability needs. In the simulator's build, functions
 //! that sync are `#[track_caller]`, so that the disk can identify each sync site.
 
+mod access;
 mod sync_batch;
 
 #[cfg(not(vltava_sim))]
@@ -26,6 +27,7 @@ pub use crate::compat::{
     HAS_FILE_SYSTEM_SYNC, are_too_many_open, does_file_system_sync_report_errors, is_file_system_sync_cheap,
     sync_file_system,
 };
+pub use access::is_open_to_others;
 pub use sync_batch::{SyncBatch, start_sync, sync_concurrently};
 
 use std::io;
@@ -154,6 +156,21 @@ pub fn create_dir_all_durably(path: &Path) -> io::Result<()> {
     }
     create_dir_all(path)?;
     sync_dir(parent.unwrap_or(Path::new(".")))
+}
+
+/// As [`create_dir_all_durably`], for a directory of records: a new one is closed to users outside its group. An
+/// existing one keeps its mode, because its owner may have opened it to a backup or to another container.
+#[cfg_attr(vltava_sim, track_caller)]
+pub fn create_private_dir_durably(path: &Path) -> io::Result<()> {
+    #[cfg(not(vltava_sim))]
+    if metadata(path).is_err() {
+        use std::os::unix::fs::DirBuilderExt as _;
+        let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        create_dir_all_durably(parent)?;
+        std::fs::DirBuilder::new().recursive(true).mode(0o770).create(path)?;
+        return sync_dir(parent);
+    }
+    create_dir_all_durably(path)
 }
 
 /// Replaces a file's contents atomically: writes a temporary file, fsyncs it, renames it and fsyncs the directory. A

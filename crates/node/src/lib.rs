@@ -25,6 +25,7 @@ mod late_broker;
 mod late_replicas;
 mod logged_errors;
 pub mod metrics;
+mod open_directories;
 mod preflight;
 mod quorum_contact;
 mod quorum_controller;
@@ -238,6 +239,7 @@ impl Node {
         } else {
             node.monitors.push(task::spawn(spare_controller::offer(node.quorum.clone(), node.node_id)));
         }
+        node.monitors.push(task::spawn(reporter.open_directories.clone().watch(paths.clone())));
         let view = reporter.observe(node.view());
         node.monitors.push(task::spawn(Arc::clone(&history).sample_periodically(Arc::downgrade(&view), paths)));
         node.monitors.push(task::spawn(history.save_periodically()));

@@ -230,21 +230,28 @@ fn clients(out: &mut Out<'_, '_>, broker: &Broker) -> fmt::Result {
 
 /// Of several certificates with one subject in a store, the one that expires last counts: it replaces the others.
 fn certificates(out: &mut Out<'_, '_>, view: &NodeView) -> fmt::Result {
-    let mut expiries = BTreeMap::new();
-    for (listener, certificate) in view.security.certificates() {
+    let mut times = BTreeMap::new();
+    for (listener, certificate) in view.security.dated_certificates() {
         let labels = [
             ("listener", listener.to_owned()),
-            ("store", certificate.store.name().to_owned()),
-            ("subject", certificate.subject),
+            ("store", certificate.info.store.name().to_owned()),
+            ("subject", certificate.info.subject),
         ];
-        let expiry: &mut i64 = expiries.entry(labels).or_default();
-        *expiry = (*expiry).max(certificate.expires_at.0 / 1000);
+        let latest: &mut (i64, i64) = times.entry(labels).or_default();
+        *latest = (*latest).max((certificate.info.expires_at.0 / 1000, certificate.lifetime_ms / 1000));
     }
+    let times = Vec::from_iter(times);
     out.family(
         "vltava_tls_certificate_expiry_timestamp_seconds",
         "When a certificate in a listener's key store or trust store expires",
-        &expiries.into_iter().collect::<Vec<_>>(),
-        |(labels, expiry)| (labels.clone(), *expiry),
+        &times,
+        |(labels, (expiry, _))| (labels.clone(), *expiry),
+    )?;
+    out.family(
+        "vltava_tls_certificate_lifetime_seconds",
+        "The time from the start of a certificate's validity to its expiry",
+        &times,
+        |(labels, (_, lifetime))| (labels.clone(), *lifetime),
     )
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 use vltava_admin_messages::history::Subject;
 use vltava_admin_messages::remedies::Outage;
-use vltava_admin_messages::reports::{Certificate, IgnoredConfig, MAX_PARTITIONS, Problem, Report};
+use vltava_admin_messages::reports::{Certificate, FullReport, IgnoredConfig, MAX_PARTITIONS, Problem, Report};
 use vltava_admin_messages::rpc::{Failure, to_json};
 use vltava_broker::replica_manager::ReplicaManager;
 use vltava_host::clock;
@@ -20,19 +20,21 @@ use vltava_types::{BrokerId, IncarnationId, TopicPartition};
 
 use super::history::History;
 use super::logged_errors::{self, Conditions, ReplicaState};
+use super::open_directories::OpenDirectories;
 use super::stuck_replicas;
 use super::view::NodeView;
 
 pub(super) struct Reporter {
     incarnation_id: IncarnationId,
     history: Arc<History>,
+    pub open_directories: OpenDirectories,
     /// Weak, because the view holds the broker, which holds the reporter.
     view: OnceLock<Weak<NodeView>>,
 }
 
 impl Reporter {
     pub fn new(incarnation_id: IncarnationId, history: Arc<History>) -> Arc<Self> {
-        Arc::new(Self { incarnation_id, history, view: OnceLock::new() })
+        Arc::new(Self { incarnation_id, history, open_directories: OpenDirectories::default(), view: OnceLock::new() })
     }
 
     /// Reports on the node until the result is dropped.
@@ -95,7 +97,11 @@ impl ReportsHandler for Reporter {
     }
 
     fn report_for(&self, may_describe: &dyn Fn(Name<'_>) -> bool) -> Bytes {
-        let report = self.view.get().and_then(Weak::upgrade).map(|view| self.describe(&view, may_describe));
+        let report = self.view.get().and_then(Weak::upgrade).map(|view| {
+            let mut full = FullReport::from(self.describe(&view, may_describe));
+            full.supplement.open_directories = self.open_directories.paths();
+            full
+        });
         to_json(&report.ok_or_else(|| Failure::retriable("the node is starting or stopping")))
     }
 
@@ -142,13 +148,16 @@ fn errors(view: &NodeView, image: &ClusterImage) -> Vec<Problem> {
 }
 
 fn certificates(view: &NodeView) -> Vec<Certificate> {
-    let own = view.security.certificates().into_iter().filter(|(_, it)| it.store == StoreKind::KeyStore);
-    own.map(|(listener, it)| Certificate {
-        listener: listener.to_owned(),
-        subject: it.subject,
-        expires_at_ms: it.expires_at.0,
-    })
-    .collect()
+    let mut overdue = view.security.dated_certificates();
+    overdue.retain(|(_, it)| it.info.store == StoreKind::KeyStore && it.is_overdue(clock::now()));
+    overdue
+        .into_iter()
+        .map(|(listener, it)| Certificate {
+            listener: listener.to_owned(),
+            subject: it.info.subject,
+            expires_at_ms: it.info.expires_at.0,
+        })
+        .collect()
 }
 
 fn outages(image: &ClusterImage, node_id: BrokerId, replicas: &ReplicaManager) -> Vec<Outage> {

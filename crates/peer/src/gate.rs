@@ -2,7 +2,7 @@
 //!
 //! On a listener that authenticates, a peer must prove to be a node before HTTP/2 begins. A node is this node's own
 //! principal on that listener, or a listed one. The check needs no metadata, which a new node does not have yet.
-//! A certificate without a subject has no principal of its own; see `unnamed`.
+//! A certificate without a subject has no principal of its own, nor has one that a SPIFFE id identifies; see `unnamed`.
 
 mod unnamed;
 
@@ -18,7 +18,7 @@ use vltava_host::net::slots::{Slot, Slots};
 use vltava_host::net::{TcpListener, TcpStream};
 use vltava_host::{fs, random, task};
 use vltava_security::sasl::{ClientConfig, Mechanism, ScramCredential, ScramMechanism, ScramUsers, ServerConfig, Step};
-use vltava_security::tls::{self, Names};
+use vltava_security::tls::Names;
 use vltava_security::{AUDIT, Principal};
 
 use crate::handshake::{self, Message};
@@ -257,32 +257,34 @@ impl Nodes {
         listener: &SecuredListener,
     ) -> Result<(), String> {
         let is_known = self.contains(principal, listener).await;
-        // A mapping rule may also leave nothing of a subject.
-        let unnamed = certificate.filter(|names| names.subject.is_empty() || principal.name().is_empty());
-        match (unnamed, listener.tls().filter(|_| listener.sasl().is_none())) {
-            (Some(peer), Some(tls)) => self.admit_unnamed(&peer, is_known, tls),
-            _ if is_known => Ok(()),
-            _ if *principal == Principal::anonymous() => Err("a node must present a client certificate".to_owned()),
-            _ => Err(format!(
+        if let (Some(peer), Some(tls), None) = (certificate, listener.tls(), listener.sasl()) {
+            let (own, hosts) = (tls.names(), (self.find_hosts)());
+            let names = NodeNames { own: &own.alternatives, listed: &self.listed, hosts: &hosts };
+            let is_named_as_node =
+                names.lists(&peer.alternatives) || (is_known && names.recognizes(&peer.alternatives));
+            if names.is_decided_by_spiffe_id(&peer.subject, &peer.alternatives, principal.as_str()) {
+                let reason = "its subject does not identify a SPIFFE workload; if it should be one, add its id to \
+                              vltava.node.principals on all nodes, as in URI:spiffe://example.com/kafka";
+                return if is_named_as_node { Ok(()) } else { Err(not_a_node(&peer, reason)) };
+            }
+            // A mapping rule may also leave nothing of a subject.
+            if peer.subject.is_empty() || principal.name().is_empty() {
+                let has_own_subject = is_known && !peer.subject.is_empty() && peer.subject == own.subject;
+                let reason = "its subject gives no user name; if it should be one, add a name of each node's \
+                              certificate to vltava.node.principals on all nodes, as in DNS:HOST;DNS:HOST";
+                return if is_named_as_node || has_own_subject { Ok(()) } else { Err(not_a_node(&peer, reason)) };
+            }
+        }
+        if is_known {
+            Ok(())
+        } else if *principal == Principal::anonymous() {
+            Err("a node must present a client certificate".to_owned())
+        } else {
+            Err(format!(
                 "{:?} is not a node; if it should be one, list it in vltava.node.principals on all nodes",
                 principal.as_str()
-            )),
+            ))
         }
-    }
-
-    /// `is_known` is whether the principal that all such certificates share is that of a node.
-    fn admit_unnamed(&self, peer: &Names, is_known: bool, tls: &tls::Acceptor) -> Result<(), String> {
-        let (own, hosts) = (tls.names(), (self.find_hosts)());
-        let names = NodeNames { own: &own.alternatives, listed: &self.listed, hosts: &hosts };
-        let has_own_subject = !peer.subject.is_empty() && peer.subject == own.subject;
-        if names.lists(&peer.alternatives) || (is_known && (has_own_subject || names.recognizes(&peer.alternatives))) {
-            return Ok(());
-        }
-        Err(format!(
-            "the certificate with the names {:?} is not a node, and its subject gives no user name; if it should be \
-             one, add a name of each node's certificate to vltava.node.principals on all nodes, as in DNS:HOST;DNS:HOST",
-            Vec::from_iter(peer.alternatives.iter().take(MAX_SHOWN_NAMES))
-        ))
     }
 
     async fn contains(&self, principal: &Principal, listener: &SecuredListener) -> bool {
@@ -357,6 +359,11 @@ impl Nodes {
             _ => (self.find_scram_user)(mechanism, user),
         }
     }
+}
+
+fn not_a_node(peer: &Names, reason: &str) -> String {
+    let names = Vec::from_iter(peer.alternatives.iter().take(MAX_SHOWN_NAMES));
+    format!("the certificate with the names {names:?} is not a node, and {reason}")
 }
 
 fn certificate_names(connection: &Transport) -> Option<Names> {

@@ -67,7 +67,7 @@ impl Formatted {
             "scramUsers": self.users,
             "initialControllers": self.initial_controllers,
         });
-        fs::create_dir_all_durably(directory)?;
+        fs::create_private_dir_durably(directory)?;
         fs::write_atomically(&directory.join(FILE_NAME), format!("{document:#}\n").as_bytes())
     }
 

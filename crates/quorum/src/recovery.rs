@@ -89,7 +89,7 @@ fn replace_log(
     let directory = &config.metadata_log_dir;
     let (staging, log) = (directory.join(STAGING_DIRECTORY), directory.join(LOG_DIRECTORY));
     let mut state = StateFile::new(u64::try_from(config.node_id.value()).map_err(io::Error::other)?);
-    fs::create_dir_all_durably(directory)?;
+    fs::create_private_dir_durably(directory)?;
     // Frees the old log's reserve, in case the disk is full.
     Reserve::new(&log, 0);
     create_log(&staging)?;

@@ -21,11 +21,12 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod trust;
+mod usage;
 mod verifier;
 
 pub use acceptor::{Accepted, Acceptor, ClientAuth, Hello};
-pub use authority::{CertificateAuthority, Issued};
-pub use certificate::{CertificateInfo, StoreKind};
+pub use authority::{AuthorityChain, CertificateAuthority, Issued};
+pub use certificate::{CertificateInfo, DatedCertificate, StoreKind};
 pub use connector::Connector;
 pub use error::{ConfigError, HandshakeError};
 pub use mapping::NoMatchingRule;

@@ -109,7 +109,7 @@ impl LogDir {
 
     /// Like [`LogDir::open`], for one of a broker's directories. [`LogDir::load`] reports to `progress`.
     pub(crate) fn open_at(path: &Path, start_id: Uuid, progress: LoadProgress) -> Result<Self, StorageError> {
-        fs::create_dir_all_durably(path).at(path)?;
+        fs::create_private_dir_durably(path).at(path)?;
         let lock = Lock::take(path)?;
         let (mut facts, mut last_run) = (DirectoryFacts::default(), LastRun::default());
         facts.has_failure_marker = markers::exists(path, FAILED_FILE);

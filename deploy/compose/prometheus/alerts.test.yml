@@ -316,6 +316,47 @@ tests:
             exp_annotations:
               summary: "the certificate CN=a of listener SSL on a expires in 2d 23h 59m 0s"
 
+  - name: a short-lived certificate is reported only once its renewal is overdue
+    interval: 1m
+    input_series:
+      - series: vltava_tls_certificate_expiry_timestamp_seconds{instance="hour", listener="SSL", store="keystore", subject="CN=a"}
+        values: 1200x1
+      - series: vltava_tls_certificate_lifetime_seconds{instance="hour", listener="SSL", store="keystore", subject="CN=a"}
+        values: 3600x1
+      - series: vltava_tls_certificate_expiry_timestamp_seconds{instance="day", listener="SSL", store="keystore", subject="CN=a"}
+        values: 28800x1
+      - series: vltava_tls_certificate_lifetime_seconds{instance="day", listener="SSL", store="keystore", subject="CN=a"}
+        values: 86400x1
+      - series: vltava_tls_certificate_expiry_timestamp_seconds{instance="six-days", listener="SSL", store="keystore", subject="CN=a"}
+        values: 172800x1
+      - series: vltava_tls_certificate_lifetime_seconds{instance="six-days", listener="SSL", store="keystore", subject="CN=a"}
+        values: 518400x1
+      - series: vltava_tls_certificate_expiry_timestamp_seconds{instance="45-days", listener="SSL", store="keystore", subject="CN=a"}
+        values: 1123200x1
+      - series: vltava_tls_certificate_lifetime_seconds{instance="45-days", listener="SSL", store="keystore", subject="CN=a"}
+        values: 3888000x1
+      - series: vltava_tls_certificate_expiry_timestamp_seconds{instance="late-hour", listener="SSL", store="keystore", subject="CN=a"}
+        values: 480x1
+      - series: vltava_tls_certificate_lifetime_seconds{instance="late-hour", listener="SSL", store="keystore", subject="CN=a"}
+        values: 3600x1
+      - series: vltava_tls_certificate_expiry_timestamp_seconds{instance="late-45-days", listener="SSL", store="keystore", subject="CN=a"}
+        values: 518400x1
+      - series: vltava_tls_certificate_lifetime_seconds{instance="late-45-days", listener="SSL", store="keystore", subject="CN=a"}
+        values: 3888000x1
+    alert_rule_test:
+      - alertname: CertificateExpiring
+        eval_time: 0m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: late-hour, listener: SSL, store: keystore, subject: CN=a}
+            exp_annotations:
+              summary: "the certificate CN=a of listener SSL on late-hour expires in 8m 0s"
+          - exp_labels: {severity: critical, instance: late-hour, listener: SSL, store: keystore, subject: CN=a}
+            exp_annotations:
+              summary: "the certificate CN=a of listener SSL on late-hour expires in 8m 0s"
+          - exp_labels: {severity: warning, instance: late-45-days, listener: SSL, store: keystore, subject: CN=a}
+            exp_annotations:
+              summary: "the certificate CN=a of listener SSL on late-45-days expires in 6d 0h 0m 0s"
+
   - name: a wrong clock is reported
     interval: 1m
     input_series:

@@ -95,13 +95,18 @@ groups:
 
       - alert: CertificateExpiring
         # Trust stores often keep authorities that nothing uses any more, so only key stores count.
-        expr: vltava_tls_certificate_expiry_timestamp_seconds{store="keystore"} - time() < 14 * 86400
+        # A short-lived certificate counts only in the last seventh of its lifetime, when its renewal is overdue.
+        expr: |
+          vltava_tls_certificate_expiry_timestamp_seconds{store="keystore"} - time() < 14 * 86400
+          unless vltava_tls_certificate_expiry_timestamp_seconds{store="keystore"} - time() >= vltava_tls_certificate_lifetime_seconds / 7
         labels: {severity: warning}
         annotations:
           summary: "the certificate {{ $labels.subject }} of listener {{ $labels.listener }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
 
       - alert: CertificateExpiring
-        expr: vltava_tls_certificate_expiry_timestamp_seconds{store="keystore"} - time() < 3 * 86400
+        expr: |
+          vltava_tls_certificate_expiry_timestamp_seconds{store="keystore"} - time() < 3 * 86400
+          unless vltava_tls_certificate_expiry_timestamp_seconds{store="keystore"} - time() >= vltava_tls_certificate_lifetime_seconds / 7
         labels: {severity: critical}
         annotations:
           summary: "the certificate {{ $labels.subject }} of listener {{ $labels.listener }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"

@@ -16,6 +16,7 @@ use vltava_client::{Admin, AdminError, ApiError, ClientError, Options, Security}
 use vltava_host::clock;
 use vltava_protocol::messages::WireId as _;
 use vltava_protocol::messages::describe_configs_response::{DescribeConfigsResourceResult, DescribeConfigsResult};
+use vltava_security::tls::{CertificateInfo, DatedCertificate};
 use vltava_types::{ErrorCode, Uuid};
 
 use super::facts::{Broker, Cause, Check, Facts, Gap, PartitionState, Quorum, TopicConfig, Voter};
@@ -58,7 +59,7 @@ pub struct Target {
 
 /// `connected` is a client whose time limit applies to the whole snapshot, or the reason why no broker answered.
 pub async fn collect(connected: Result<&mut Admin, String>, target: &Target) -> Facts {
-    let client_certificates = target.security.certificates();
+    let client_certificates = overdue(target.security.dated_certificates());
     let mut facts = Facts { now_ms: clock::now().value(), client_certificates, ..Facts::default() };
     let admin = match connected {
         Ok(admin) => admin,
@@ -417,4 +418,8 @@ async fn hidden_topics(admin: &mut Admin, facts: &mut Facts) {
             facts.add_gap(check, &subject, cause.clone());
         }
     }
+}
+
+fn overdue(certificates: Vec<DatedCertificate>) -> Vec<CertificateInfo> {
+    certificates.into_iter().filter(|it| it.is_overdue(clock::now())).map(|it| it.info).collect()
 }

@@ -10,7 +10,7 @@ use crate::balancer;
 use crate::groups::rebalances::Trouble;
 use crate::mirrors::status::MirrorStatus;
 use crate::progress::Offsets;
-use crate::reports::Report;
+use crate::reports::{Report, Supplement};
 use crate::retention::Retention;
 use crate::retention::logs::Logs;
 use crate::tiering::Status;
@@ -38,6 +38,7 @@ pub struct Facts {
     pub troubles: Vec<Trouble>,
     /// The partitions in which a group has an offset.
     pub logs: Logs,
+    /// Those whose renewal is overdue.
     pub client_certificates: Vec<CertificateInfo>,
     pub mirrors: Vec<MirrorStatus>,
     /// `None` also in a cluster without a balancer.
@@ -65,6 +66,7 @@ pub struct NodeReport {
     pub report: Report,
     /// Relative to this machine's clock.
     pub clock_ahead_ms: i64,
+    pub supplement: Supplement,
 }
 
 /// Findings of equal severity are listed in this order, causes before their effects.
@@ -143,6 +145,7 @@ pub struct Broker {
     pub address_failure: Option<String>,
     /// Whether that is because nothing answers there.
     pub is_silent: bool,
+    /// Those whose renewal is overdue.
     pub certificates: Vec<CertificateInfo>,
     pub directories: Option<Vec<Directory>>,
     /// `vltava.disk.reserve.bytes`, or 0.

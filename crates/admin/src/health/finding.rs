@@ -96,7 +96,7 @@ pub(super) fn command_line(mut words: Vec<String>, connection: &[String]) -> Str
 }
 
 /// The words as a POSIX shell reads them.
-fn shell_words(words: &[String]) -> String {
+pub(crate) fn shell_words(words: &[String]) -> String {
     let is_plain =
         |word: &str| !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_.,:=/".contains(c));
     let quote =

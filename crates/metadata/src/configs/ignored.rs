@@ -81,6 +81,8 @@ impl ConfigDef {
             "ssl.trustmanager.algorithm" => !["PKIX", "SUNPKIX", "SUNX509", "X509", "X.509"].contains(&value.as_str()),
             // A provider only offers algorithms. The settings that select them are checked on their own.
             "security.providers" | "ssl.provider" => value.contains("FIPS"),
+            // Strimzi's builder keeps Kafka's names, and only attaches the token for its own authorizer.
+            "principal.builder.class" if value == "IO.STRIMZI.KAFKA.OAUTH.SERVER.OAUTHKAFKAPRINCIPALBUILDER" => false,
             "principal.builder.class" => self.default.is_none_or(|default| !default.eq_ignore_ascii_case(&value)),
             name => self.is_security_setting() && !HARMLESS.iter().any(|start| name.starts_with(start)),
         }

@@ -10,6 +10,11 @@ use super::changes::Properties;
 
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const JAAS_ENTRY: &str = "sasl.jaas.config";
+/// Vltava has their behavior built in, except for the introspection of tokens.
+const STRIMZIS_CLASSES: [&str; 2] = [
+    "io.strimzi.kafka.oauth.server.JaasServerOauthValidatorCallbackHandler",
+    "io.strimzi.kafka.oauth.server.OAuthKafkaPrincipalBuilder",
+];
 const KAFKAS_PACKAGES: [&str; 2] = ["org.apache.kafka.", "kafka.security."];
 
 /// The mechanism GSSAPI already names its clients.
@@ -61,6 +66,9 @@ pub fn lost(kafka: &Properties, ours: &Properties, file: &JaasFile) -> BTreeSet<
                 lost.extend(lost_plain_users(kafka, ours, &listener, file));
             }
             for module in modules(kafka, &listener, &mechanism, file) {
+                if mechanism == "OAUTHBEARER" && module.options.contains_key("oauth.introspection.endpoint.uri") {
+                    lost.insert(format!("{clients}, because Vltava does not introspect tokens"));
+                }
                 // Any part of a malformed entry may be a password.
                 let class = if module.class.ends_with("Module") { module.class.as_str() } else { "of its JAAS entry" };
                 if is_plug_in(&module.class) && !class.ends_with(KERBEROS_MODULE) {
@@ -108,7 +116,9 @@ pub fn usable_part(name: &str, value: &str) -> Option<String> {
 /// Whether a class is not one of Kafka's own.
 pub fn is_plug_in(class: &str) -> bool {
     let class = class.trim();
-    !class.is_empty() && !KAFKAS_PACKAGES.iter().any(|package| class.starts_with(package))
+    !class.is_empty()
+        && !STRIMZIS_CLASSES.contains(&class)
+        && !KAFKAS_PACKAGES.iter().any(|package| class.starts_with(package))
 }
 
 fn consequence_without(name: &str, class: &str) -> Option<&'static str> {

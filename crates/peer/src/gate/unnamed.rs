@@ -1,13 +1,19 @@
 //! Decides whether a certificate without a subject belongs to a node.
 //!
 //! All such certificates have the same principal, so only their alternative names tell a node from a client. A name that
-//! merely resembles a node's, or that the node's certificate has too, proves nothing.
+//! merely resembles a node's, or that the node's certificate has too, proves nothing. The same holds for a SPIFFE
+//! workload, whose subject other workloads may share.
 
 use std::collections::BTreeSet;
 
 use vltava_security::tls::Names;
 
 const KINDS: [&str; 4] = ["DNS:", "IP:", "URI:", "email:"];
+
+const SPIFFE_ID: &str = "URI:spiffe://";
+
+/// SPIRE gives this subject to every workload without a DNS name.
+const SPIRE_SUBJECT: &str = "O=SPIRE,C=US";
 
 /// Unrelated certificates share these names.
 const LOOPBACK: [&str; 3] = ["DNS:localhost", "IP:127.0.0.1", "IP:::1"];
@@ -23,6 +29,15 @@ pub(super) struct NodeNames<'a> {
 }
 
 impl NodeNames<'_> {
+    /// Whether the peer's subject proves nothing. A listed `principal` counts, unless all workloads have it.
+    pub fn is_decided_by_spiffe_id(&self, subject: &str, peer: &BTreeSet<String>, principal: &str) -> bool {
+        let has_id = |names: &BTreeSet<String>| names.iter().any(|name| name.starts_with(SPIFFE_ID));
+        if subject == SPIRE_SUBJECT && has_id(peer) {
+            return true;
+        }
+        has_id(self.listed) && (has_id(self.own) || has_id(peer)) && !self.listed.contains(principal)
+    }
+
     pub fn lists(&self, peer: &BTreeSet<String>) -> bool {
         let canonical = |name: &String| match name.split_once(':') {
             Some(("DNS" | "IP", host)) => Names::of_host(host),
@@ -96,6 +111,26 @@ mod tests {
         assert!(is_node("DNS:kafka-0.kafka.prod.svc.cluster.local", "", "DNS:kafka-4.kafka.prod.svc.cluster.local"));
         assert!(!is_node("DNS:kafka-0.prod.eu.svc.example.com", "", "DNS:shop.prod.eu.svc.example.com"));
         assert!(!is_node(own, "URI:spiffe://example/kafka", "DNS:kafka-4.kafka-headless.prod.svc"));
+    }
+
+    #[test]
+    fn a_spiffe_id_decides_unless_the_principal_is_listed() {
+        let set = |names: &str| names.split_whitespace().map(str::to_owned).collect::<BTreeSet<_>>();
+        let (kafka, shop) = ("URI:spiffe://example/kafka", "URI:spiffe://example/shop");
+        for (own, listed, subject, peer, expected) in [
+            (kafka, kafka, "O=Example", shop, true),
+            (kafka, kafka, "O=Example", "DNS:shop", true),
+            ("DNS:vm1", kafka, "O=Example", shop, true),
+            (kafka, "", SPIRE_SUBJECT, shop, true),
+            (kafka, "User:O=SPIRE,C=US", SPIRE_SUBJECT, shop, true),
+            (kafka, "", "CN=kafka", shop, false),
+            (kafka, "URI:spiffe://example/kafka User:CN=old", "CN=old", "DNS:vm2", false),
+            ("DNS:vm1", kafka, "CN=kafka", "DNS:vm2", false),
+        ] {
+            let names = NodeNames { own: &set(own), listed: &set(listed), hosts: &[] };
+            let is_decided = names.is_decided_by_spiffe_id(subject, &set(peer), &format!("User:{subject}"));
+            assert_eq!(is_decided, expected, "{own}, {listed}, {subject}, {peer}");
+        }
     }
 
     #[test]

@@ -34,7 +34,7 @@ impl Broker {
     pub async fn start(mut plan: Plan) -> anyhow::Result<Self> {
         plan.avoid_taken_ports().await?;
         let data = |path: &Path| format!("cannot write {}", path.display());
-        fs::create_dir_all(&plan.directory).with_context(|| data(&plan.directory))?;
+        fs::create_private_dir_durably(&plan.directory).with_context(|| data(&plan.directory))?;
         if let Some(logs) = plan.log_file.parent() {
             fs::create_dir_all(logs).with_context(|| data(logs))?;
         }

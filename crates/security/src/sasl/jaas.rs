@@ -20,6 +20,11 @@ pub(super) const PLAIN_MODULE: &str = "plain.PlainLoginModule";
 pub(super) const SCRAM_MODULE: &str = "scram.ScramLoginModule";
 pub(super) const OAUTHBEARER_MODULE: &str = "oauthbearer.OAuthBearerLoginModule";
 
+/// The system properties that Kafka's broker would have in this environment.
+pub(super) fn server_properties() -> BTreeMap<String, String> {
+    java_options::from_environment(Program::Server)
+}
+
 /// The sections of a JAAS file. The default has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JaasFile {
@@ -56,7 +61,7 @@ impl JaasFile {
     /// looked up.
     #[must_use]
     pub fn of_server() -> Self {
-        let mut properties = java_options::from_environment(Program::Server);
+        let mut properties = server_properties();
         if let Some(path) = Self::mounted() {
             properties.entry(FILE_PROPERTY.to_owned()).or_insert_with(|| path.display().to_string());
         }

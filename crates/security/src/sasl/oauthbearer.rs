@@ -5,6 +5,7 @@ mod endpoint;
 mod grant;
 mod key_set;
 mod ring_provider;
+mod strimzi;
 mod token_source;
 mod validator;
 

@@ -15,9 +15,11 @@ use tokio_rustls::{LazyConfigAcceptor, StartHandshake};
 use super::mapping::MappingRules;
 use super::reload::{Reloading, Stores};
 use super::settings::{Settings, value};
+use super::usage::Usage;
 use super::verifier::ClientVerifier;
 use super::{
-    CertificateInfo, ConfigError, HandshakeError, Lookup, Names, NoMatchingRule, ServerStream, certificate, host_name,
+    CertificateInfo, ConfigError, DatedCertificate, HandshakeError, Lookup, Names, NoMatchingRule, ServerStream,
+    certificate, host_name,
 };
 use crate::{AUDIT, Principal};
 
@@ -78,11 +80,9 @@ impl Acceptor {
         };
         let rules = MappingRules::parse(value(lookup, "ssl.principal.mapping.rules").as_deref().unwrap_or("DEFAULT"))?;
         let configure = move |settings: &Settings, stores: &Stores| server_config(settings, stores, client_auth);
-        Ok(Self {
-            config: Reloading::load(Settings::read(lookup)?, Box::new(configure))?,
-            client_auth,
-            rules: rules.into(),
-        })
+        let config = Reloading::load(Settings::read(lookup)?, Box::new(configure))?;
+        config.require(Usage::Server);
+        Ok(Self { config, client_auth, rules: rules.into() })
     }
 
     /// Runs the handshake with the current certificates.
@@ -177,7 +177,18 @@ impl Acceptor {
     /// The certificates in use with their expiry times: the listener's own, its issuers, then the trusted ones.
     #[must_use]
     pub fn certificates(&self) -> Vec<CertificateInfo> {
+        self.dated_certificates().into_iter().map(|dated| dated.info).collect()
+    }
+
+    /// As [`Self::certificates`], with their lifetimes.
+    #[must_use]
+    pub fn dated_certificates(&self) -> Vec<DatedCertificate> {
         self.config.current().stores.certificates.clone()
+    }
+
+    /// From now on, a certificate without the usage `clientAuth` does not replace one with it.
+    pub fn require_client_usage(&self) {
+        self.config.require(Usage::Client);
     }
 
     /// A warning to log if clients that connect to the advertised `host` will refuse the certificate.

@@ -18,6 +18,14 @@ pub struct CertificateInfo {
     pub expires_at: TimestampMs,
 }
 
+/// A certificate with the length of its validity.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DatedCertificate {
+    pub info: CertificateInfo,
+    pub lifetime_ms: i64,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum StoreKind {
     /// This side's own certificate, or one of its issuers.
@@ -40,6 +48,21 @@ impl CertificateInfo {
     /// The certificates that the server presented from its key store, its own first.
     #[must_use]
     pub fn of_server<S>(stream: &ClientStream<S>) -> Vec<Self> {
+        DatedCertificate::of_server(stream).into_iter().map(|dated| dated.info).collect()
+    }
+}
+
+impl DatedCertificate {
+    /// Whether an automatic renewal should have replaced it by `now`. Most issuers renew with a third or a half of the
+    /// lifetime left, and cert-manager is often set to a sixth. The alert `CertificateExpiring` has the same rule.
+    #[must_use]
+    pub fn is_overdue(&self, now: TimestampMs) -> bool {
+        self.info.expires_at.0.saturating_sub(now.0) < self.lifetime_ms.max(0) / 7
+    }
+
+    /// As [`CertificateInfo::of_server`].
+    #[must_use]
+    pub fn of_server<S>(stream: &ClientStream<S>) -> Vec<Self> {
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
         chain.iter().filter_map(|der| Self::read(StoreKind::KeyStore, der)).collect()
     }
@@ -47,7 +70,12 @@ impl CertificateInfo {
     pub(super) fn read(store: StoreKind, der: &[u8]) -> Option<Self> {
         let certificate = parse(der)?;
         let expires_at = TimestampMs(certificate.validity().not_after.timestamp().saturating_mul(1000));
-        Some(Self { store, subject: rfc2253(certificate.subject())?, expires_at })
+        let lifetime_ms =
+            expires_at.0.saturating_sub(certificate.validity().not_before.timestamp().saturating_mul(1000));
+        Some(Self {
+            info: CertificateInfo { store, subject: rfc2253(certificate.subject())?, expires_at },
+            lifetime_ms,
+        })
     }
 }
 

@@ -14,7 +14,8 @@ use tokio_rustls::TlsConnector;
 use super::reload::{Reloading, Stores};
 use super::settings::{Settings, value};
 use super::trust::Trust;
-use super::{CertificateInfo, ClientStream, ConfigError, HandshakeError, Lookup, ServerVerifier};
+use super::usage::Usage;
+use super::{CertificateInfo, ClientStream, ConfigError, DatedCertificate, HandshakeError, Lookup, ServerVerifier};
 
 /// Opens TLS connections. Without a trust store it trusts the system's roots. Clones share their certificates.
 #[derive(Clone)]
@@ -100,7 +101,18 @@ impl Connector {
     /// The certificates of the configured stores with their expiry times, as of the last connection.
     #[must_use]
     pub fn certificates(&self) -> Vec<CertificateInfo> {
+        self.dated_certificates().into_iter().map(|dated| dated.info).collect()
+    }
+
+    /// As [`Self::certificates`], with their lifetimes.
+    #[must_use]
+    pub fn dated_certificates(&self) -> Vec<DatedCertificate> {
         self.config.current().stores.certificates.clone()
+    }
+
+    /// From now on, a certificate without the usage `clientAuth` does not replace one with it.
+    pub fn require_client_usage(&self) {
+        self.config.require(Usage::Client);
     }
 }
 

@@ -69,6 +69,11 @@ fn explain_certificate(error: &CertificateError) -> String {
             expected.to_str(),
             presented.join(", ").escape_debug().to_string().replace("\\\"", ""),
         ),
+        CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
+            "the peer's certificate lacks a usage: a server needs serverAuth, and a client or a node needs clientAuth, \
+             which public authorities omit"
+                .to_owned()
+        }
         // rustls passes these on from its verifier without a variant of its own.
         CertificateError::Other(other) => match format!("{:?}", other.0).as_str() {
             "UnsupportedCertVersion" => {
@@ -94,9 +99,12 @@ fn explain_alert(alert: AlertDescription) -> String {
             "the peer does not trust the authority that signed this side's certificate"
         }
         AlertDescription::CertificateExpired => "the peer finds this side's certificate expired or not yet valid",
-        AlertDescription::BadCertificate
-        | AlertDescription::CertificateUnknown
-        | AlertDescription::UnsupportedCertificate => "the peer refused this side's certificate; its log says why",
+        AlertDescription::BadCertificate | AlertDescription::CertificateUnknown => {
+            "the peer refused this side's certificate; its log says why"
+        }
+        AlertDescription::UnsupportedCertificate => {
+            "the peer refused this side's certificate, which may lack the usage clientAuth or serverAuth; its log says why"
+        }
         AlertDescription::ProtocolVersion | AlertDescription::HandshakeFailure => {
             "the peer refused the handshake; check ssl.enabled.protocols, ssl.cipher.suites and the client certificate"
         }

@@ -2,6 +2,7 @@
 //!
 //! Files are compared by content. That needs no timestamps, and follows the symbolic links that Kubernetes swaps.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +13,8 @@ use vltava_host::{clock, fs};
 
 use super::settings::{Settings, Source};
 use super::trust::Trust;
-use super::{CertificateInfo, ConfigError, StoreKind, provided, store};
+use super::usage::Usage;
+use super::{CertificateInfo, ConfigError, DatedCertificate, StoreKind, provided, store};
 
 const MAX_STORE_BYTES: u64 = 16 << 20;
 
@@ -23,7 +25,7 @@ pub(super) struct Stores {
     pub identity: Option<Arc<CertifiedKey>>,
     pub trust: Option<Arc<Trust>>,
     /// This side's own certificate comes first.
-    pub certificates: Vec<CertificateInfo>,
+    pub certificates: Vec<DatedCertificate>,
 }
 
 /// One version of the stores, and the configuration made from it.
@@ -44,6 +46,8 @@ pub(super) struct Reloading<C> {
     last_read: Mutex<Result<Contents, ConfigError>>,
     /// Why that version is not in use. It has its own lock, which is not held while the disk is read.
     failure: Mutex<Option<ConfigError>>,
+    /// A certificate that lacks one of these never replaces one that has it.
+    usages: Mutex<BTreeSet<Usage>>,
 }
 
 impl<C: Send + Sync + 'static> Reloading<C> {
@@ -63,6 +67,7 @@ impl<C: Send + Sync + 'static> Reloading<C> {
             current,
             last_read: Mutex::new(Ok(contents)),
             failure: Mutex::default(),
+            usages: Mutex::default(),
         }))
     }
 
@@ -92,12 +97,27 @@ impl<C: Send + Sync + 'static> Reloading<C> {
         self.failure.lock().clone()
     }
 
+    /// Warns once if the current certificate lacks the usage.
+    pub fn require(&self, usage: Usage) {
+        let is_new = self.usages.lock().insert(usage);
+        if is_new && let Some(missing) = usage.missing_in(&self.current().stores) {
+            tracing::warn!("{missing}");
+        }
+    }
+
     fn replace(&self, contents: &Contents) -> Result<(), ConfigError> {
         let stores = contents.decode(&self.settings)?;
         if let Some(expired) = stores.expired()
             && self.current().stores.expired().is_none()
         {
             return Err(expired);
+        }
+        for usage in self.usages.lock().iter() {
+            if let Some(missing) = usage.missing_in(&stores)
+                && usage.missing_in(&self.current().stores).is_none()
+            {
+                return Err(missing);
+            }
         }
         let config = Arc::new((self.configure)(&self.settings, &stores)?);
         self.current.store(Arc::new(Loaded { config, stores, reloads: self.current().reloads + 1 }));
@@ -133,7 +153,10 @@ impl<C: Send + Sync + 'static> Reloading<C> {
 
 impl Stores {
     pub fn own(&self) -> Option<&CertificateInfo> {
-        self.certificates.first().filter(|certificate| certificate.store == StoreKind::KeyStore)
+        self.certificates
+            .first()
+            .map(|dated| &dated.info)
+            .filter(|certificate| certificate.store == StoreKind::KeyStore)
     }
 
     fn expired(&self) -> Option<ConfigError> {
@@ -164,7 +187,7 @@ impl Contents {
         if let Some(source) = &settings.key_store {
             let identity = store::identity(&self.key_store, settings).map_err(|cause| source.error(cause))?;
             for certificate in &identity.cert {
-                let info = CertificateInfo::read(StoreKind::KeyStore, certificate);
+                let info = DatedCertificate::read(StoreKind::KeyStore, certificate);
                 stores.certificates.push(info.ok_or_else(|| source.error("a certificate of the chain is corrupt"))?);
             }
             stores.identity = Some(identity);
@@ -173,7 +196,7 @@ impl Contents {
             let trusted = store::trusted(&self.trust_store, settings).map_err(|cause| source.error(cause))?;
             stores
                 .certificates
-                .extend(trusted.iter().filter_map(|der| CertificateInfo::read(StoreKind::TrustStore, der)));
+                .extend(trusted.iter().filter_map(|der| DatedCertificate::read(StoreKind::TrustStore, der)));
             stores.trust = Some(Arc::new(Trust::new(&trusted)));
         }
         Ok(stores)

@@ -68,6 +68,10 @@ impl Trust {
         self.certificates.is_empty()
     }
 
+    pub fn contains(&self, certificate: &CertificateDer<'_>) -> bool {
+        self.certificates.contains(certificate.as_ref())
+    }
+
     /// Checks a server's chain, and its name if one is given.
     pub fn verify_server(
         &self,
@@ -93,7 +97,7 @@ impl Trust {
         algorithms: &WebPkiSupportedAlgorithms,
     ) -> Result<Option<X509Certificate<'a>>, Error> {
         let Some(parsed) = certificate::parse(leaf) else { return Ok(None) };
-        if !self.certificates.contains(leaf.as_ref()) {
+        if !self.contains(leaf) {
             if parsed.version() != X509Version::V1 {
                 return Ok(None);
             }

@@ -124,7 +124,7 @@ impl Visit {
     async fn greet(&mut self, target: &Target) -> Result<String, ClientError> {
         let options = target.options.clone();
         let mut connection = Connection::connect_with_security(&self.broker.address, options, &target.security).await?;
-        self.broker.certificates = connection.peer_certificates();
+        self.broker.certificates = super::overdue(connection.dated_peer_certificates());
         cluster_id(&mut connection).await
     }
 

@@ -10,17 +10,20 @@ use crate::health::facts::{Broker, Check, Facts};
 use crate::health::finding::{Finding, Severity};
 use crate::moves::throttles::DIRECTORY_RATE;
 
-const HOUR_MS: i64 = 3_600_000;
+const MINUTE_MS: i64 = 60_000;
+const HOUR_MS: i64 = 60 * MINUTE_MS;
 const DAY_MS: i64 = 24 * HOUR_MS;
 const WARNING_EXPIRY_MS: i64 = 21 * DAY_MS;
 const CRITICAL_EXPIRY_MS: i64 = 3 * DAY_MS;
 
+/// The facts leave out certificates that are still early in their lifetime, however short that is.
 pub fn certificates(facts: &Facts) -> Vec<Finding> {
     let finding = |subject: &str, expires_at_ms: i64, holder: &str, fix: &str| {
         let left_ms = expires_at_ms.saturating_sub(facts.now_ms);
         let (severity, when) = match left_ms {
             ..=0 => (Severity::Critical, "has expired".to_owned()),
-            1..CRITICAL_EXPIRY_MS => (Severity::Critical, format!("expires in {} h", left_ms / HOUR_MS)),
+            1..HOUR_MS => (Severity::Critical, format!("expires in {} min", left_ms / MINUTE_MS)),
+            HOUR_MS..CRITICAL_EXPIRY_MS => (Severity::Critical, format!("expires in {} h", left_ms / HOUR_MS)),
             CRITICAL_EXPIRY_MS..WARNING_EXPIRY_MS => {
                 (Severity::Warning, format!("expires in {} days", left_ms / DAY_MS))
             }

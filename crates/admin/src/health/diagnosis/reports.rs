@@ -92,7 +92,7 @@ pub fn clocks(facts: &Facts) -> Vec<Finding> {
         let amount = HumanDuration(Duration::from_millis(ahead_ms.unsigned_abs()));
         let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
         let problem = format!("the clock of {clock} is {amount} {direction} {reference}");
-        let fix = "Synchronize the clocks. Timestamps and retention depend on them; see docs/operate/clocks.md.";
+        let fix = "Synchronize the clocks. Timestamps and retention depend on them; see docs/operate/doctor.md#a-wrong-clock.";
         (ahead_ms.unsigned_abs() > limit_ms).then(|| Finding::warning(Check::Nodes, problem, fix))
     };
     let skewed = nodes.iter().filter_map(|(id, node)| {
@@ -116,7 +116,7 @@ mod tests {
         let registered_incarnations = registered.iter().map(i32::to_string).collect();
         let report =
             Report { node_id, incarnation_id: node_id.to_string(), registered_incarnations, ..Report::default() };
-        let report = Some(NodeReport { report, clock_ahead_ms });
+        let report = Some(NodeReport { report, clock_ahead_ms, supplement: Default::default() });
         Server { address: format!("b{node_id}"), cluster_id: "x".to_owned(), report }
     }
 

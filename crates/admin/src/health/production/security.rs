@@ -1,10 +1,12 @@
-//! Whether every listener encrypts and authenticates, and ACLs apply.
+//! Whether every listener encrypts and authenticates, ACLs apply, and the data is closed to other users of the hosts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Item, named_nodes, node_ids, or_pass, setups};
 use crate::failures::some_of;
+use crate::health::diagnosis::reports::nodes;
 use crate::health::facts::Facts;
+use crate::health::finding::shell_words;
 use crate::setup::{Listener, Setup};
 
 const MIGRATE: &str = "see docs/operate/security/nodes.md#securing-a-running-cluster.";
@@ -41,7 +43,24 @@ pub fn items(facts: &Facts) -> Vec<Item> {
         "the console takes passwords without TLS",
         "Set vltava.console.https.listener; see docs/operate/security/tls.md#the-console.",
     );
+    items.extend(open_directories(facts));
     or_pass(items, "the listeners use TLS and authenticate, and ACLs apply")
+}
+
+fn open_directories(facts: &Facts) -> Vec<Item> {
+    let mut nodes_by_paths: BTreeMap<_, Vec<i32>> = BTreeMap::new();
+    for (id, node) in nodes(facts).into_iter().filter(|(_, node)| !node.supplement.open_directories.is_empty()) {
+        nodes_by_paths.entry(&node.supplement.open_directories).or_default().push(id);
+    }
+    let items = nodes_by_paths.into_iter().map(|(paths, ids)| {
+        let paths = shell_words(&Vec::from_iter(paths.iter().cloned()));
+        let fix = format!(
+            "Run `chmod o-rwx {paths}` there, after adding any backup user to the group. Under systemd, also install \
+             this release's unit, or the next start undoes that; see docs/operate/security/nodes.md#files-on-the-host."
+        );
+        Item::warning(format!("other users of its host can read the data of {}", named_nodes(&ids)), fix)
+    });
+    items.collect()
 }
 
 /// A loopback listener beside others is for the node's own machine. If all are, a proxy may expose them.

@@ -145,9 +145,18 @@ fn entries_for_clients(
     }
     let keys_url = "sasl.oauthbearer.jwks.endpoint.url";
     let keys_url = file.get(&of_mechanism(listener, OAUTHBEARER, keys_url)).or(file.of_listener(listener, keys_url));
-    if let Some(keys_url) = keys_url
+    let handler = "sasl.server.callback.handler.class";
+    let handler = file.get(&of_mechanism(listener, OAUTHBEARER, handler)).or(file.of_listener(listener, handler));
+    if handler.is_some_and(|class| class.trim().starts_with("io.strimzi.")) {
+        findings.note(format_args!("listener {listener} needs Strimzi's OAuth library on Kafka's class path"));
+    } else if let Some(keys_url) = keys_url
         && let Some(options) = entries.get_mut(OAUTHBEARER)
     {
+        if options.keys().any(|name| name.starts_with("oauth.")) {
+            findings.note(format_args!(
+                "Kafka does not enforce the oauth.* options of listener {listener} without Strimzi's handler class"
+            ));
+        }
         findings.note(format_args!(
             "Kafka starts with OAUTHBEARER only after `export KAFKA_OPTS='-D{ALLOWED_URLS}={keys_url}'`. Separate the \
              URLs of several listeners with commas"

@@ -151,7 +151,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .doc("Where this node gets its token for other nodes."),
     unset_class("sasl.server.callback.handler.class", Medium)
         .honoured()
-        .doc("Only Kafka's built-in classes are accepted."),
+        .doc("Only Kafka's built-in classes and Strimzi's validator of JWTs are accepted."),
     int("sasl.server.max.receive.size", "524288", Medium).honoured().doc("The largest request before a SASL login."),
     unset_string("security.providers", Low),
     boolean("ssl.allow.dn.changes", "false", Low),

@@ -62,7 +62,18 @@ impl Directory {
     }
 
     fn failed(&self, action: &str, error: &io::Error) -> StoreError {
-        StoreError::Failed(format!("cannot {action} {}: {error}", self.root.display()))
+        let root = self.root.display();
+        let remedy = match error.kind() {
+            ErrorKind::ReadOnlyFilesystem => format!(
+                "; the systemd unit lets a broker write only to listed directories, so add ReadWritePaths={root} \
+                 under [Service] with `systemctl edit vltava`, or else mount the directory for writing"
+            ),
+            ErrorKind::PermissionDenied => "; the directory must belong to the broker's user, with the same user id \
+                 on every host, and the systemd unit hides /home and /tmp"
+                .to_owned(),
+            _ => String::new(),
+        };
+        StoreError::Failed(format!("cannot {action} {root}: {error}{remedy}"))
     }
 }
 
@@ -119,7 +130,7 @@ fn check_mounted(root: &Path, marker: &str) -> io::Result<()> {
 }
 
 fn write(root: &Path, path: &Path, parts: &[Bytes]) -> io::Result<()> {
-    fs::create_dir_all_durably(root)?;
+    fs::create_private_dir_durably(root)?;
     remove_abandoned(root);
     let temporary = root.join(format!("{TEMPORARY_PREFIX}{:016x}", random::u64()));
     let mut file = OpenOptions::new().write(true).create_new(true).mode(PRIVATE_MODE).open(&temporary)?;

@@ -10,7 +10,7 @@ use vltava_host::task;
 use crate::http_client::{HttpClient, HttpError};
 use crate::sasl::jaas::{JaasContext, OAUTHBEARER_MODULE};
 use crate::sasl::settings::{self, ConfigError, MAX_DOCUMENT_BYTES, Setting, Settings};
-use crate::tls::Connector;
+use crate::tls::{Connector, Lookup};
 
 const MAX_REDIRECTS: usize = 5;
 
@@ -26,7 +26,13 @@ pub(super) struct HttpEndpoint {
 }
 
 impl Endpoint {
+    /// As in Kafka, only the `ssl.` options of the JAAS entry apply. Without them, the system's authorities are trusted.
     pub fn new(url: &Setting, settings: &Settings<'_>, jaas: Option<&JaasContext>) -> Result<Self, ConfigError> {
+        let module = jaas.and_then(|jaas| jaas.modules(OAUTHBEARER_MODULE).next());
+        Self::with_tls_options(url, settings, &|name| module?.option(name).map(str::to_owned))
+    }
+
+    pub fn with_tls_options(url: &Setting, settings: &Settings<'_>, options: Lookup<'_>) -> Result<Self, ConfigError> {
         if let Some(path) = url.value.strip_prefix("file://").or_else(|| url.value.strip_prefix("file:")) {
             return Ok(Self::File(path.into()));
         }
@@ -37,7 +43,7 @@ impl Endpoint {
         }
         let tls = match uri.scheme_str() {
             Some("http") => None,
-            Some("https") => Some(connector(url, jaas)?),
+            Some("https") => Some(connector(url, options)?),
             _ => return Err(invalid()),
         };
         let timeout = settings.millis("sasl.login.connect.timeout.ms", 5000)?
@@ -114,9 +120,7 @@ impl HttpEndpoint {
     }
 }
 
-/// As in Kafka, only the `ssl.` options of the JAAS entry apply. Without them, the system's authorities are trusted.
-fn connector(url: &Setting, jaas: Option<&JaasContext>) -> Result<Connector, ConfigError> {
-    let module = jaas.and_then(|jaas| jaas.modules(OAUTHBEARER_MODULE).next());
-    Connector::new(&|name| module?.option(name).map(str::to_owned))
+fn connector(url: &Setting, options: Lookup<'_>) -> Result<Connector, ConfigError> {
+    Connector::new(options)
         .map_err(|error| url.error(format!("{error} (the ssl. options of the JAAS entry apply to this URL)")))
 }

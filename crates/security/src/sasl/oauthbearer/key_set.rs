@@ -16,7 +16,6 @@ use tokio::time::Instant;
 use tracing::warn;
 use vltava_types::Backoff;
 
-use crate::sasl::jaas::JaasContext;
 use crate::sasl::oauthbearer::endpoint::Endpoint;
 use crate::sasl::settings::{self, ConfigError, Setting, Settings};
 
@@ -26,7 +25,9 @@ const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(1);
 /// The keys of one JWKS URL.
 pub(super) struct KeyCache {
     endpoint: Endpoint,
-    refresh_interval: Duration,
+    pub refresh_interval: Duration,
+    /// Keys that could not be fetched again for this long verify no token.
+    pub max_age: Option<Duration>,
     backoff: Backoff,
     current: ArcSwap<KeySet>,
     /// Held during a fetch.
@@ -52,8 +53,7 @@ struct Attempt {
 
 impl KeyCache {
     /// A file is read at once, so that a wrong one stops the start.
-    pub fn new(url: &Setting, settings: &Settings<'_>, jaas: Option<&JaasContext>) -> Result<Self, ConfigError> {
-        let endpoint = Endpoint::new(url, settings, jaas)?;
+    pub fn new(url: &Setting, endpoint: Endpoint, settings: &Settings<'_>) -> Result<Self, ConfigError> {
         let mut current = KeySet::default();
         if let Endpoint::File(path) = &endpoint {
             let keys = settings::read_text(path).and_then(|text| parse(text.as_bytes()));
@@ -62,6 +62,7 @@ impl KeyCache {
         Ok(Self {
             endpoint,
             refresh_interval: settings.millis("sasl.oauthbearer.jwks.endpoint.refresh.ms", 3_600_000)?,
+            max_age: None,
             backoff: Backoff::new(
                 settings.millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", 100)?,
                 settings.millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", 10_000)?,
@@ -74,7 +75,7 @@ impl KeyCache {
     /// The keys to check a token with this header against.
     pub async fn for_token(&self, header: &Header) -> Arc<KeySet> {
         let keys = self.current.load_full();
-        if keys.candidates(header).next().is_none() {
+        if keys.candidates(header).next().is_none() || self.has_expired(&keys) {
             self.fetch().await;
         } else if keys.fetched_at.is_none_or(|at| at.elapsed() >= self.refresh_interval)
             && let Ok(mut last_attempt) = self.last_attempt.try_lock()
@@ -82,7 +83,12 @@ impl KeyCache {
             // Other logins continue with the old keys meanwhile.
             self.fetch_if_due(&mut last_attempt).await;
         }
-        self.current.load_full()
+        let keys = self.current.load_full();
+        if self.has_expired(&keys) { Arc::default() } else { keys }
+    }
+
+    fn has_expired(&self, keys: &KeySet) -> bool {
+        self.max_age.is_some_and(|max_age| keys.fetched_at.is_none_or(|at| at.elapsed() > max_age))
     }
 
     /// Fetches the keys, unless that was tried a moment ago.

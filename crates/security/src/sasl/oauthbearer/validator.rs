@@ -1,5 +1,7 @@
 //! The server's decision about a token.
 
+use std::time::Duration;
+
 use jsonwebtoken::Validation;
 use jsonwebtoken::errors::ErrorKind;
 use serde_json::Value;
@@ -10,7 +12,9 @@ use vltava_types::TimestampMs;
 use crate::Principal;
 use crate::sasl::classes::{HANDLER_CLASS, check_handler_class};
 use crate::sasl::jaas::{JaasContext, OAUTHBEARER_MODULE};
+use crate::sasl::oauthbearer::endpoint::Endpoint;
 use crate::sasl::oauthbearer::key_set::KeyCache;
+use crate::sasl::oauthbearer::strimzi::{self, NameClaim, Restrictions};
 use crate::sasl::oauthbearer::{Claims, MAX_TOKEN_BYTES, ring_provider, time_claim, unverified_part};
 use crate::sasl::outcome::Login;
 use crate::sasl::settings::{self, ConfigError, Setting, Settings};
@@ -19,12 +23,20 @@ const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
 const AUDIENCE: &str = "sasl.oauthbearer.expected.audience";
 const ALLOW_UNSIGNED: &str = "vltava.sasl.oauthbearer.allow.unsigned.tokens";
+const KEY_EXPIRY: &str = "oauth.jwks.expiry.seconds";
 const UNSECURED_HANDLER: &str = "oauthbearer.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler";
 
 pub(in crate::sasl) struct Validator {
     trust: Trust,
-    subject_claim: String,
+    restrictions: Restrictions,
+    user_name: UserName,
     clock_skew_ms: i64,
+}
+
+enum UserName {
+    Claim(String),
+    /// The first of these claims that the token has.
+    Strimzi(Vec<NameClaim>),
 }
 
 enum Trust {
@@ -48,6 +60,9 @@ impl Validator {
     pub fn new(settings: &Settings<'_>, jaas: Option<&JaasContext>) -> Result<Self, ConfigError> {
         let validators = ["oauthbearer.DefaultJwtValidator", "oauthbearer.BrokerJwtValidator"];
         settings.class("sasl.oauthbearer.jwt.validator.class", &validators)?;
+        if settings.text(HANDLER_CLASS).as_deref() == Some(strimzi::HANDLER) {
+            return Self::of_strimzi(settings, jaas);
+        }
         match (settings.get(JWKS_URL), settings.flag(ALLOW_UNSIGNED)?) {
             (Some(url), false) => Self::signed(&url, settings, jaas),
             (None, true) => Self::unsigned(settings, jaas),
@@ -80,6 +95,7 @@ impl Validator {
             Trust::Issuer(issuer) => issuer.verify(token).await?,
             Trust::Unsigned { scope_claim, required_scopes } => unsigned_claims(token, scope_claim, required_scopes)?,
         };
+        self.restrictions.check(&claims)?;
         self.login(&claims, clock::now())
     }
 
@@ -104,11 +120,43 @@ impl Validator {
             }
         }
         ring_provider::install();
-        let skew_seconds = settings.number("sasl.oauthbearer.clock.skew.seconds", 30, 0..=i32::MAX as u64)?;
+        let options = strimzi::Options::new(jaas);
+        let restrictions = options.restrictions(false)?;
+        if let Some(expected) = settings.get(ISSUER) {
+            restrictions.check_expected_issuer(&expected)?;
+        }
+        let mut keys = KeyCache::new(url, Endpoint::new(url, settings, jaas)?, settings)?;
+        keys.max_age = options.seconds(KEY_EXPIRY)?;
+        options.warn_of_unused(false);
+        let claim = settings.text("sasl.oauthbearer.sub.claim.name").unwrap_or_else(|| "sub".to_owned());
         Ok(Self {
-            trust: Trust::Issuer(Box::new(Issuer { name, audiences, keys: KeyCache::new(url, settings, jaas)? })),
-            subject_claim: settings.text("sasl.oauthbearer.sub.claim.name").unwrap_or_else(|| "sub".to_owned()),
-            clock_skew_ms: skew_seconds.cast_signed() * 1000,
+            trust: Trust::Issuer(Box::new(Issuer { name, audiences, keys })),
+            restrictions,
+            user_name: UserName::Claim(claim),
+            clock_skew_ms: clock_skew_ms(settings)?,
+        })
+    }
+
+    fn of_strimzi(settings: &Settings<'_>, jaas: Option<&JaasContext>) -> Result<Self, ConfigError> {
+        let options = strimzi::Options::new(jaas);
+        let restrictions = options.restrictions(true)?;
+        let missing = || ConfigError::new(strimzi::JWKS_URI, "Strimzi's handler needs the issuer's keys from this URL");
+        let url = options.get(strimzi::JWKS_URI).ok_or_else(missing)?;
+        let endpoint = Endpoint::with_tls_options(&url, settings, &|name| options.raw(&format!("oauth.{name}")))?;
+        let mut keys = KeyCache::new(&url, endpoint, settings)?;
+        keys.refresh_interval = options.seconds("oauth.jwks.refresh.seconds")?.unwrap_or(Duration::from_mins(5));
+        keys.max_age = Some(options.seconds(KEY_EXPIRY)?.unwrap_or(Duration::from_mins(6)));
+        let user_name = UserName::Strimzi(options.name_claims()?);
+        options.warn_of_unused(true);
+        for unused in [JWKS_URL, ISSUER, AUDIENCE].into_iter().filter_map(|name| settings.get(name)) {
+            warn!("{} has no effect on a listener with Strimzi's handler, as in Kafka", unused.name);
+        }
+        ring_provider::install();
+        Ok(Self {
+            trust: Trust::Issuer(Box::new(Issuer { name: None, audiences: Vec::new(), keys })),
+            restrictions,
+            user_name,
+            clock_skew_ms: clock_skew_ms(settings)?,
         })
     }
 
@@ -123,6 +171,13 @@ impl Validator {
         if let Some(unused) = settings.get(ISSUER).or_else(|| settings.get(AUDIENCE)) {
             return Err(unused.error(format!("it cannot be enforced for unsigned tokens; set {JWKS_URL}")));
         }
+        let options = strimzi::Options::of_entry(jaas);
+        if !options.restrictions(false)?.is_empty() || options.get(strimzi::JWKS_URI).is_some() {
+            let problem =
+                format!("they cannot be enforced for unsigned tokens; set {HANDLER_CLASS}={}", strimzi::HANDLER);
+            return Err(ConfigError::new("the oauth.* options of the JAAS entry", problem));
+        }
+        options.warn_of_unused(false);
         warn!("unsigned tokens are accepted: anyone can log in with OAUTHBEARER under any name");
         let module = jaas.and_then(|jaas| jaas.modules(OAUTHBEARER_MODULE).next());
         let option = |name, default| module.and_then(|module| module.option(name)).unwrap_or(default).trim();
@@ -134,7 +189,8 @@ impl Validator {
                 scope_claim: option("unsecuredValidatorScopeClaimName", "scope").to_owned(),
                 required_scopes: required_scopes.collect(),
             },
-            subject_claim: option("unsecuredValidatorPrincipalClaimName", "sub").to_owned(),
+            restrictions: Restrictions::default(),
+            user_name: UserName::Claim(option("unsecuredValidatorPrincipalClaimName", "sub").to_owned()),
             clock_skew_ms: skew_ms.into(),
         })
     }
@@ -149,13 +205,23 @@ impl Validator {
         if claims.contains_key("nbf") && !time_claim(claims, "nbf").is_some_and(has_begun) {
             return Err("the token is not valid yet".to_owned());
         }
-        let subject = claims.get(&self.subject_claim).and_then(Value::as_str).map(str::trim);
-        let subject = subject
-            .filter(|subject| !subject.is_empty())
-            .ok_or_else(|| format!("the token has no claim {} with a name", self.subject_claim))?;
+        let subject = self.user_name.find(claims)?;
         // A token that only the tolerance admits would otherwise get a session that has already ended.
         let expires_at = if now < expiry { expiry } else { tolerated_until };
-        Ok(Login { principal: Principal::user(subject), expires_at: Some(expires_at) })
+        Ok(Login { principal: Principal::user(&subject), expires_at: Some(expires_at) })
+    }
+}
+
+impl UserName {
+    fn find(&self, claims: &Claims) -> Result<String, String> {
+        match self {
+            Self::Claim(claim) => match claims.get(claim).and_then(Value::as_str).map(str::trim) {
+                Some(name) if !name.is_empty() => Ok(name.to_owned()),
+                _ => Err(format!("the token has no claim {claim} with a name")),
+            },
+            Self::Strimzi(candidates) => (candidates.iter().find_map(|claim| claim.name(claims)))
+                .ok_or_else(|| "the token has no claim with a name; see oauth.username.claim".to_owned()),
+        }
     }
 }
 
@@ -199,6 +265,10 @@ impl Issuer {
         }
         Err(reason.to_owned())
     }
+}
+
+fn clock_skew_ms(settings: &Settings<'_>) -> Result<i64, ConfigError> {
+    Ok(settings.number("sasl.oauthbearer.clock.skew.seconds", 30, 0..=i32::MAX as u64)?.cast_signed() * 1000)
 }
 
 /// Whether the configuration names Kafka's unsecured validator or its options. `unsecuredLogin` options do not count:

@@ -54,6 +54,82 @@ async fn present(server: &ServerConfig, token: &str) -> Result<String, String> {
     log_in(&client(&lines).unwrap(), server, ScramUsers::NONE).await
 }
 
+const STRIMZI: &str = "listener.name.client.oauthbearer.sasl.server.callback.handler.class=\
+                       io.strimzi.kafka.oauth.server.JaasServerOauthValidatorCallbackHandler";
+
+fn server_with_options(lines: &str, options: &str) -> Result<ServerConfig, ConfigError> {
+    server(&format!(
+        "sasl.enabled.mechanisms=OAUTHBEARER
+         {lines}
+         listener.name.client.oauthbearer.sasl.jaas.config=\
+         org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required {options};"
+    ))
+}
+
+#[tokio::test]
+async fn strimzis_options_decide_who_logs_in() {
+    let (key, file) = (Key::new("1"), tempfile::NamedTempFile::new().unwrap().into_temp_path());
+    fs::write(&file, key.key_set()).unwrap();
+    let options = format!(
+        r#"oauth.jwks.endpoint.uri="file:{}" oauth.valid.issuer.uri="issuer" oauth.check.audience="true" oauth.client.id="kafka" oauth.username.claim="['user'].['name']" oauth.fallback.username.claim="sub" oauth.fallback.username.prefix="client-" oauth.custom.claim.check="!@.banned""#,
+        file.display()
+    );
+    let kafkas = format!(
+        "sasl.oauthbearer.jwks.endpoint.url=file:{}
+         sasl.oauthbearer.allow.unverified.issuer=true
+         sasl.oauthbearer.allow.unverified.audience=true",
+        file.display()
+    );
+    let servers = [STRIMZI, &kafkas].map(|lines| server_with_options(lines, &options).unwrap());
+    for (changes, expected) in [
+        (json!({"typ": "Bearer", "user": {"name": "ann"}}), [Some("User:ann"), Some("User:alice")]),
+        (json!({"token_type": "Bearer", "aud": ["a", "kafka"]}), [Some("User:client-alice"), Some("User:alice")]),
+        (json!({"typ": "ID"}), [None, Some("User:alice")]),
+        (json!({"typ": "Bearer", "iss": "other"}), [None, None]),
+        (json!({"typ": "Bearer", "aud": "other"}), [None, None]),
+        (json!({"typ": "Bearer", "banned": 1}), [None, None]),
+        (json!({"typ": "Bearer", "exp": 1}), [None, None]),
+    ] {
+        for (server, expected) in servers.iter().zip(expected) {
+            assert_eq!(present(server, &key.token(&changes)).await.ok().as_deref(), expected, "{changes}");
+        }
+    }
+    assert!(present(&servers[0], &Key::new("1").token(&json!({"typ": "Bearer"}))).await.is_err());
+
+    fs::remove_file(&file).unwrap();
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_mins(7)).await;
+    let token = key.token(&json!({"typ": "Bearer"}));
+    assert!(present(&servers[0], &token).await.is_err(), "Strimzi's keys expire");
+    assert!(present(&servers[1], &token).await.is_ok());
+}
+
+#[test]
+fn a_restriction_of_strimzi_that_cannot_be_enforced_stops_the_start() {
+    let keys = r#"oauth.jwks.endpoint.uri="http://127.0.0.1:1/keys""#;
+    let kafkas = "sasl.oauthbearer.jwks.endpoint.url=http://127.0.0.1:1/keys
+                  sasl.oauthbearer.expected.issuer=i
+                  sasl.oauthbearer.expected.audience=a";
+    for lines in [STRIMZI, kafkas] {
+        let start = |more: &str| server_with_options(lines, &format!(r#"{keys} oauth.valid.issuer.uri="i" {more}"#));
+        assert!(start(r#"oauth.groups.claim="$.groups""#).is_ok());
+        for option in [
+            r#"oauth.introspection.endpoint.uri="http://127.0.0.1:1/""#,
+            r#"oauth.valid.token.type="access_token""#,
+            r#"oauth.access.token.is.jwt="false""#,
+            r#"oauth.check.audience="true""#,
+            r#"oauth.check.audience="perhaps""#,
+            r#"oauth.custom.claim.check="@.level > 3""#,
+        ] {
+            assert_eq!(start(option).unwrap_err().origin, option.split_once('=').unwrap().0);
+        }
+    }
+    assert_eq!(server_with_options(STRIMZI, keys).unwrap_err().origin, "oauth.valid.issuer.uri");
+    assert!(server_with_options(kafkas, r#"oauth.valid.issuer.uri="other""#).is_err());
+    let unsigned = "vltava.sasl.oauthbearer.allow.unsigned.tokens=true";
+    assert!(server_with_options(unsigned, r#"oauth.custom.claim.check="@.a""#).is_err());
+}
+
 /// Answers one request with each response, and returns the URL and the requests.
 async fn http_server(responses: Vec<(u16, String)>) -> (String, task::JoinHandle<Vec<String>>) {
     let listener = net::bind("127.0.0.1", 0).await.unwrap();
