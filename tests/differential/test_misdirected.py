@@ -158,3 +158,25 @@ def test_coordinator_requests(scope):
         "EndTxn": producer.identity(),
         "DescribeTransactions": {"TransactionalIds": [producer.name]},
     })
+
+
+def test_writes_that_wait_for_a_follower_learn_that_their_topic_was_deleted(scope):
+    pair = scope.pair
+    topic = create(pair, scope.name(), [1, 2, 3])
+    topic.fill()
+    followers = [side.cluster.broker(2 if side.cluster.controller() == 3 else 3) for side in pair.sides]
+    for follower in followers:
+        follower.pause()
+    try:
+        waiting = [side.begin("Produce", 3, topic.produce(batch())) for side in pair.sides]
+        # Kafka does not wake this request, so it would time out there.
+        purge = {"Topics": topic.partition(Offset=2), "TimeoutMs": TIMEOUT_MS}
+        waiting.append(pair.vltava.begin("DeleteRecords", 0, purge))
+        pair.vltava.poll(lambda response: response["Topics"][0]["Partitions"][0]["Offset"] == 2, "ListOffsets", 1,
+                         **topic.list_offsets(-2))
+        pair.kafka.await_metadata()
+        pair.require("DeleteTopics", **topic.deletion())
+        assert [outcome(finish()) for finish in waiting] == ["UNKNOWN_TOPIC_OR_PARTITION"] * 3
+    finally:
+        for follower in followers:
+            follower.resume()

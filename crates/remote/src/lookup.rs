@@ -124,6 +124,7 @@ async fn wait<T>(partition: &Arc<Partition>, find: impl Fn() -> Cached<T>) -> Re
     let woken = Arc::new(Notify::new());
     let _subscription = partition.subscribe(&woken);
     loop {
+        partition.check_not_removed()?;
         if let Some(found) = find()? {
             return Ok(found);
         }

@@ -46,7 +46,7 @@ mod watcher;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::Notify;
@@ -55,7 +55,7 @@ use vltava_replication::{
     Completeness, DiscardPolicy, Durability, FollowerState, LogOffsets, SequenceGapTracker, TransactionGate,
 };
 use vltava_storage::{Log, PartitionName};
-use vltava_types::{BrokerId, LeaderEpoch, Offset, TopicPartition};
+use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, Offset, TopicPartition};
 
 use crate::dirty_set::DirtySet;
 use crate::disk::Disk;
@@ -125,6 +125,8 @@ pub struct Partition {
     handed_over_in: AtomicI32,
     /// See [`Partition::is_out_of_sync`].
     is_out_of_sync: AtomicBool,
+    /// See [`Partition::check_not_removed`]. It is set before the log is taken.
+    removal: OnceLock<ErrorCode>,
     traffic: Traffic,
     read_bytes: AtomicU64,
 }
@@ -271,6 +273,7 @@ impl Partition {
             watchers: watcher::Watchers::default(),
             handed_over_in: AtomicI32::new(LeaderEpoch::NONE.value()),
             is_out_of_sync: AtomicBool::new(false),
+            removal: OnceLock::new(),
             traffic: Traffic::default(),
             read_bytes: AtomicU64::new(0),
         });

@@ -365,6 +365,10 @@ fn describe(
         Ok(result) => result,
         Err(error) => {
             let mut data = failed(partition_index, *error);
+            if target.partition.is_some() {
+                // For Kafka, a topic that was deleted during the wait is a failed read.
+                data.aborted_transactions = None;
+            }
             if let Some(leader) = target.return_to {
                 data.preferred_read_replica = leader.value();
             }

@@ -510,6 +510,7 @@ impl Partition {
         options: &AppendOptions,
         bytes: usize,
     ) -> Result<&'a LeaderState, AppendError> {
+        self.check_not_removed().map_err(|_| AppendError::NotLeader)?;
         if state.log.is_none() || self.is_unusable() {
             return Err(AppendError::Offline);
         }
@@ -594,6 +595,9 @@ impl Partition {
         }
         let end_offset = appended.last_offset.plus(1);
         let mut state = self.state.lock();
+        if let Err(removed) = self.check_not_removed() {
+            return ControlFlow::Break(Err(removed));
+        }
         if state.log.is_none() || self.is_unusable() {
             return ControlFlow::Break(Err(ErrorCode::KafkaStorageError));
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::MutexGuard;
 use vltava_storage::{Flush, Flushable, Log, LogCheckpoint, RecoveryCheckpoint, StorageError};
-use vltava_types::{Offset, TimestampMs};
+use vltava_types::{ErrorCode, Offset, TimestampMs};
 
 use super::status::Event;
 use super::{Partition, Role, State};
@@ -209,6 +209,17 @@ impl Partition {
     /// that waits for this partition.
     pub fn take_log(&self) -> Option<Log> {
         self.take_log_in(self.state.lock())
+    }
+
+    /// Like [`Partition::take_log`], for a replica that this broker no longer hosts. Requests in progress get `error`.
+    pub(crate) fn take_log_to_remove(&self, error: ErrorCode) -> Option<Log> {
+        self.removal.get_or_init(|| error);
+        self.take_log()
+    }
+
+    /// Fails once the topic is deleted or the replica has moved to another broker. Neither is a disk error.
+    pub fn check_not_removed(&self) -> Result<(), ErrorCode> {
+        self.removal.get().copied().map_or(Ok(()), Err)
     }
 
     /// Like [`Partition::take_log`], but only if the log is on `disk`. A move may have just taken it elsewhere.

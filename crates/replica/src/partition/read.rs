@@ -465,6 +465,9 @@ impl Partition {
         if !matches!(error, StorageError::TooManyFiles { .. }) {
             self.disk.read().on_error(error);
         }
+        if let Err(removed) = self.check_not_removed() {
+            return removed;
+        }
         match error {
             StorageError::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
             StorageError::Corrupt { .. } => match self.on_corrupt(error) {
@@ -614,6 +617,7 @@ impl Partition {
         current_leader_epoch: Option<LeaderEpoch>,
         allow_follower: bool,
     ) -> Result<&'a Log, ErrorCode> {
+        self.check_not_removed()?;
         if self.is_unusable() {
             return Err(ErrorCode::KafkaStorageError);
         }

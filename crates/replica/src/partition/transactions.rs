@@ -31,6 +31,7 @@ impl Partition {
     ) -> Result<Option<VerificationGuard>, ErrorCode> {
         let now_ms = self.context.now_ms();
         let State { log, role, transactions, .. } = &mut *self.state.lock();
+        self.check_not_removed()?;
         let producers = log.as_ref().ok_or(ErrorCode::KafkaStorageError)?.producers();
         // A follower records the sequence too, because it may be the leader when the producer's next batch arrives.
         transactions.note_sequence(producer, base_sequence, is_v2, producers, now_ms);

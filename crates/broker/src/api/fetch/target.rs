@@ -141,7 +141,8 @@ impl Target {
             Err(ErrorCode::UnknownLeaderEpoch) => false,
             // Clients retry at once, so after a failure of the object store the request waits as if there were no records.
             Err(ErrorCode::KafkaStorageError) => !self.is_remote(),
-            Err(_) => !self.is_gone(),
+            // A topic that was deleted while this request waited is reported at once.
+            Err(_) => !self.is_gone() || self.partition.is_some(),
         }
     }
 

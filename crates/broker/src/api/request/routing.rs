@@ -25,7 +25,12 @@ pub fn hosted_partition(
     if image.partition(topic_id, partition).is_none() {
         return Err(ErrorCode::UnknownTopicOrPartition);
     }
-    broker.replicas.partition(TopicPartition { topic_id, partition }).ok_or(ErrorCode::NotLeaderOrFollower)
+    match broker.replicas.partition(TopicPartition { topic_id, partition }) {
+        Some(replica) => Ok(replica),
+        // The topic was deleted since the request took its image.
+        None if broker.image().topic(topic_id).is_none() => Err(ErrorCode::UnknownTopicOrPartition),
+        None => Err(ErrorCode::NotLeaderOrFollower),
+    }
 }
 
 /// As [`hosted_partition`], for requests that name their topics.

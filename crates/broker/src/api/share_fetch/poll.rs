@@ -114,13 +114,16 @@ impl<'a> Poll<'a> {
 
     fn ready_partitions(&mut self) -> Vec<Arc<HostedPartition>> {
         self.partitions.retain(|id| !self.fetched.contains_key(id));
-        let mut ready = Vec::new();
-        for id in &self.partitions {
-            match self.session.ready_partition(self.context.broker, *id) {
+        let (broker, mut ready) = (self.context.broker, Vec::new());
+        self.partitions.retain(|id| {
+            match self.session.ready_partition(broker, *id) {
                 Ok(hosted) => ready.extend(hosted),
+                // As in Kafka, only the next request learns that the topic was deleted during this one.
+                Err(_) if broker.image().topic(id.topic_id).is_none() => return false,
                 Err(error) => _ = self.fetched.insert(*id, Err(error)),
             }
-        }
+            true
+        });
         ready
     }
 

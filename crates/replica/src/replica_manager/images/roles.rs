@@ -7,7 +7,7 @@ use vltava_host::task;
 use vltava_metadata::{ClusterImage, ConfigResource, ElectionState, PartitionImage};
 use vltava_replication::{BrokerStatus, Departure, DiscardPolicy, PartitionAssignment};
 use vltava_storage::SetAsideReason;
-use vltava_types::{BrokerId, TopicId, TopicPartition};
+use vltava_types::{BrokerId, ErrorCode, TopicId, TopicPartition};
 
 use super::image_diff::{changed_brokers, changed_partitions};
 use super::log_remover::{LogRemover, UnwantedLog};
@@ -109,7 +109,9 @@ impl RoleAssigner {
         ids.iter().for_each(|id| self.log_ends.forget(*id));
         for partition in partitions {
             self.fetchers.unfollow(partition.id());
-            if let Some(log) = partition.take_log() {
+            let is_deleted = image.topic(partition.id().topic_id).is_none();
+            let error = if is_deleted { ErrorCode::UnknownTopicOrPartition } else { ErrorCode::NotLeaderOrFollower };
+            if let Some(log) = partition.take_log_to_remove(error) {
                 partition.set_discard_policy(discard_policy(image, partition.id(), self.broker.id()));
                 let disposal = disposal.unless_kept(partition.reason_to_keep(&log));
                 let (partition, disk) = (partition.name().clone(), partition.disk());
