@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
+use futures::future::OptionFuture;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::timeout;
 use vltava_client::{Consumer, Settings, Start, TopicPartition};
@@ -27,6 +28,7 @@ use super::{Common, Outcome};
 use crate::console::Console;
 use crate::failures::together;
 use crate::place::{Place, place};
+use crate::signals::Signals;
 use output::Output;
 use progress::ProgressTimer;
 use range::{Range, Verdict};
@@ -210,6 +212,8 @@ async fn show(
     console: &mut Console<'_>,
 ) -> Outcome {
     let mut interrupt = signal(SignalKind::interrupt())?;
+    // A member must commit and leave. Any other read dies of the signal, so that it does not pass for complete.
+    let mut signals = arguments.group.is_some().then(Signals::new).transpose()?;
     let output = arguments.output(console.colours);
     let mut decoder = Decoder::new(arguments);
     let is_endless = arguments.is_endless();
@@ -220,6 +224,7 @@ async fn show(
         let records = tokio::select! {
             biased;
             _ = interrupt.recv() => break,
+            Some(()) = OptionFuture::from(signals.as_mut().map(Signals::next)) => break,
             records = consumer.poll(POLL_TIMEOUT) => records,
         };
         let records = match records {
