@@ -82,6 +82,13 @@ def test_produce_delivers_the_lines_before_a_bad_one(run, topic):
     assert [(record["key"], record["value"]) for record in records] == [("k", "a"), ("k", "b")]
 
 
+def test_produce_skips_blank_lines_between_and_after_pairs(run, topic):
+    run(f"produce {topic} --key-separator :", b"ann:1\r\n \r\nbob:\r\n\r\n")
+    run(f"produce {topic}", b"\n")
+    records = map(json.loads, run(f"consume {topic} --output json").stdout.splitlines())
+    assert [(record["key"], record["value"]) for record in records] == [("ann", "1"), ("bob", ""), (None, "")]
+
+
 def test_payload_file(run, topic):
     done = run(f"kafka-producer-perf-test --topic {topic} --num-records 2 --throughput -1 "
                r"--payload-file /dev/stdin --payload-delimiter \r\n", "a\r\na\r\n".encode("utf-16"))

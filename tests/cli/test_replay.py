@@ -40,6 +40,16 @@ def replay(shell, line, lines, code=0):
     return run_vltava("produce", *line.split(), "--input", "json", *shell.options, input=lines, code=code)
 
 
+def replay_file(shell, line, lines, file, code=0):
+    file.write_text(lines)
+    with file.open() as opened:
+        return run_vltava("produce", *line.split(), "--input", "json", *shell.options, stdin=opened, code=code)
+
+
+def json_lines(*records):
+    return "".join(json.dumps({"key": "k", "value": "x", **record}) + "\n" for record in records)
+
+
 def stored(bootstrap, topic, partition):
     """As kcat reads them. A length of -1 is null."""
     return subprocess.check_output(["kcat", "-Cqe", "-b", bootstrap, "-X", "fetch.wait.max.ms=5", "-t", topic,
@@ -100,6 +110,45 @@ def test_a_wrong_line_is_named_and_those_before_it_are_written(shell, new_topic)
         error = replay(shell, topic, f'{{"value": "before"}}\n{line}\n{{"value": "after"}}\n', code=1).stderr
         assert "line 2" in error and cause in error, error
     assert [record["value"] for record in exported(shell, topic)] == ["before"] * len(mistakes)
+
+
+def test_a_new_topic_gets_the_partitions_of_its_records(shell, tmp_path):
+    partitions = [0, 0, 4, 6]
+    lines = json_lines(*({"partition": partition} for partition in partitions))
+    assert "line 5" in replay_file(shell, "replay-wrong", lines + "text", tmp_path / "f", code=1).stderr
+    assert "replay-wrong" not in shell.run("topics list").stdout
+    replay(shell, "replay-piped", lines)
+    replay_file(shell, "replay-read", lines, tmp_path / "f")
+    for topic in ("replay-piped", "replay-read"):
+        assert sorted(record["partition"] for record in exported(shell, topic)) == partitions
+
+
+@pytest.mark.long
+def test_a_rejected_record_stops_a_file_before_its_first_line_and_a_pipe_at_its_own(shell, new_topic, tmp_path):
+    topic = new_topic("t", "--partitions 1 -c cleanup.policy=compact -c max.message.bytes=2000 "
+                           "-c message.timestamp.before.max.ms=3600000")
+    rejected = [({"partition": 1}, "--repartition"), ({"value": "x" * 2000}, "max.message.bytes is 2000"),
+                ({"key": None}, "has no key"), ({"timestamp": START}, "before.max.ms"),
+                ({"timestamp": 2**62}, "after.max.ms")]
+    for record, cause in rejected:
+        lines = json_lines({"value": "before"}, record, {"value": "after"})
+        error = replay_file(shell, topic, lines, tmp_path / "f", code=1).stderr
+        assert "line 2" in error and cause in error and "nothing was written" in error, error
+        error = replay(shell, topic, lines, code=1).stderr
+        assert "line 2" in error and cause in error and "earlier lines are written" in error, error
+    assert [record["value"] for record in exported(shell, topic)] == ["before"] * len(rejected)
+
+
+@pytest.mark.long
+def test_only_the_topic_limits_the_size_of_a_record(shell, new_topic):
+    topic = new_topic("t", "--partitions 1 -c max.message.bytes=1200000")
+    # The batch's header, the record's fields and the key take 75 bytes.
+    largest = 1_200_000 - 75
+    replay(shell, topic, json_lines({"value": "x" * largest}))
+    too_large = json_lines({"value": "x" * (largest + 1)})
+    assert "takes 1200001 bytes" in replay(shell, topic, too_large, code=1).stderr
+    replay(shell, f"{topic} --set compression.type=zstd", too_large)
+    assert shell.run(f"consume {topic} --format %V,").stdout == f"{largest},{largest + 1},"
 
 
 def test_purge_previews_and_then_deletes_only_what_was_chosen(shell, bootstrap, new_topic):

@@ -1,6 +1,8 @@
 //! Lines of standard input.
 
-use std::io::{self, BufRead, Write as _};
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Seek as _, SeekFrom, Write as _};
+use std::os::fd::AsFd as _;
 
 use tokio::sync::mpsc;
 
@@ -32,6 +34,36 @@ pub fn lines(prompt: Option<&'static str>) -> mpsc::Receiver<io::Result<Vec<u8>>
         }
     });
     receiver
+}
+
+/// Standard input that is a regular file, and so can be read more than once.
+pub struct InputFile {
+    /// It shares its position with standard input.
+    file: File,
+    start: u64,
+}
+
+impl InputFile {
+    /// `None` for a pipe or a terminal.
+    pub fn open() -> io::Result<Option<Self>> {
+        let mut file = File::from(io::stdin().as_fd().try_clone_to_owned()?);
+        if !file.metadata()?.is_file() {
+            return Ok(None);
+        }
+        let start = file.stream_position()?;
+        Ok(Some(Self { file, start }))
+    }
+
+    /// The remaining lines, without line ends.
+    pub fn lines(&self) -> impl Iterator<Item = io::Result<Vec<u8>>> {
+        let mut lines = Lines::new(BufReader::new(&self.file), MAX_LINE_BYTES);
+        std::iter::from_fn(move || lines.read().transpose())
+    }
+
+    /// Returns standard input to where it was opened.
+    pub fn rewind(&self) -> io::Result<()> {
+        (&self.file).seek(SeekFrom::Start(self.start)).map(drop)
+    }
 }
 
 /// Splits at LF, CRLF and CR, as Java's `BufferedReader` does.

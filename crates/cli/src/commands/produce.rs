@@ -2,6 +2,7 @@
 
 mod replay;
 mod schemas;
+mod target;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,9 +15,7 @@ use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use vltava_client::admin::ConfigResourceType;
-use vltava_client::{
-    ApiError, ProduceError, ProducerConfig, ProducerRecord, RecordMetadata, Security, TransactionConfig,
-};
+use vltava_client::{ApiError, ProducerConfig, ProducerRecord, RecordMetadata, Security, TransactionConfig};
 use vltava_host::clock;
 use vltava_protocol::batch::RecordHeader;
 use vltava_types::ErrorCode;
@@ -26,10 +25,11 @@ use super::stall::{CLOSE_LIMIT, Transfer};
 use super::{Common, Outcome};
 use crate::console::Console;
 use crate::failures::together;
-use crate::input;
+use crate::input::{self, InputFile};
 use crate::text_file::UTF8_BOM;
 use crate::watchdog::Watchdog;
-use crate::writer::{WriteError, Writer};
+use crate::writer::Writer;
+use target::Target;
 
 #[derive(Debug, Args)]
 pub struct Produce {
@@ -95,7 +95,7 @@ pub async fn run(mut arguments: Produce, console: &mut Console<'_>) -> Outcome {
         settings.set(name, value);
     }
     let security = Security::from_settings(&mut settings)?;
-    let config = ProducerConfig::from_settings(&mut settings)?;
+    let mut config = ProducerConfig::from_settings(&mut settings)?;
     let transaction = TransactionConfig::from_settings(&mut settings)?;
     // It may come from a profile that consumers use too.
     settings.take("client.rack");
@@ -105,6 +105,10 @@ pub async fn run(mut arguments: Produce, console: &mut Console<'_>) -> Outcome {
     let mut waited = transfer.check_cluster(console).await?;
     let encoder = arguments.schemas.encoder(topic, common, &arguments.settings).await?;
     let watchdog = Watchdog::default();
+    let mut target = match arguments.input {
+        Some(Input::Json) => Some(Target::look_up(&arguments, &watchdog, &mut config).await?),
+        None => None,
+    };
     let is_transactional = transaction.is_some();
     let starting = Writer::start(config, transaction, security);
     let mut producer = match transfer.watch(&watchdog, waited, watchdog.pending(starting)).await {
@@ -116,12 +120,22 @@ pub async fn run(mut arguments: Produce, console: &mut Console<'_>) -> Outcome {
     }
     let (outcomes, mut results) = mpsc::unbounded_channel();
     let mut written: BTreeMap<i32, Written> = BTreeMap::new();
-    let mut lines = arguments.values.is_empty().then(|| input::lines(None));
     let mut values = arguments.values.iter();
-    let unit = if lines.is_some() { "line" } else { "value" };
+    let unit = if arguments.values.is_empty() { "line" } else { "value" };
     let has_new_timestamps = Arc::new(AtomicBool::new(false));
     let mut oldest_timestamp: Option<i64> = None;
     let send_all = async {
+        if let Some(target) = &mut target
+            && let Some(file) = InputFile::open().context("cannot read standard input")?
+        {
+            let parse = |line: &[u8]| {
+                let record = replayed(&arguments, &headers, line, encoder.schemas())?;
+                record.map(|record| encoder.encode(record)).transpose()
+            };
+            let checked = check_file(&file, parse, target, &producer).await;
+            checked.map_err(|error| anyhow::anyhow!("{error:#}\nnothing was written"))?;
+        }
+        let mut lines = arguments.values.is_empty().then(|| input::lines(None));
         for number in 1_u64.. {
             let value = match &mut lines {
                 None => values.next().map(|value| value.clone().into_bytes()),
@@ -131,7 +145,7 @@ pub async fn run(mut arguments: Produce, console: &mut Console<'_>) -> Outcome {
             if number == 1 && lines.is_some() && value.starts_with(UTF8_BOM) {
                 value.drain(..UTF8_BOM.len());
             }
-            if lines.is_some() && encoder.skips(&value) {
+            if lines.is_some() && (encoder.skips(&value) || is_blank_pair(&arguments, &value)) {
                 continue;
             }
             let place = move || format!("{unit} {number}");
@@ -145,6 +159,11 @@ pub async fn run(mut arguments: Produce, console: &mut Console<'_>) -> Outcome {
             };
             let Some(record) = record.with_context(place)? else { continue };
             let record = encoder.encode(record).with_context(place)?;
+            if let Some(target) = &mut target {
+                let resume = if number > 1 && !is_transactional { "\nthe earlier lines are written" } else { "" };
+                let admitted = target.admit(&record, &producer).await;
+                admitted.map_err(|error| anyhow::anyhow!("{}: {error:#}{resume}", place()))?;
+            }
             let given = record.timestamp.map(|timestamp| timestamp.value()).filter(|timestamp| *timestamp >= 0);
             oldest_timestamp = oldest_timestamp.into_iter().chain(given).min();
             let (outcomes, pending) = (outcomes.clone(), watchdog.begin());
@@ -157,14 +176,9 @@ pub async fn run(mut arguments: Produce, console: &mut Console<'_>) -> Outcome {
                 // Bounded by the producer's buffer.
                 let _ = outcomes.send(outcome.with_context(place));
             });
-            taken.await.map_err(|error| {
-                anyhow::anyhow!(
-                    "{}: cannot write to {}: {error}{}",
-                    place(),
-                    arguments.topic,
-                    advice(&error, &arguments)
-                )
-            })?;
+            taken
+                .await
+                .map_err(|error| anyhow::anyhow!("{}: cannot write to {}: {error}", place(), arguments.topic))?;
             while let Ok(outcome) = results.try_recv() {
                 count(&mut written, outcome)?;
             }
@@ -217,14 +231,38 @@ pub async fn run(mut arguments: Produce, console: &mut Console<'_>) -> Outcome {
     arguments.common.show(&report, console)
 }
 
-fn advice(error: &WriteError, arguments: &Produce) -> &'static str {
-    match error {
-        WriteError::Record(ProduceError::NoSuchPartition { .. }) if arguments.partition.is_none() => {
-            "; add partitions with `vltava topics grow`, or choose them by key with --repartition. Unless you use a \
-             transaction, the earlier lines are written, so resume from this one"
+/// Fails if a line of the file is wrong, or if the topic would reject its record.
+async fn check_file(
+    file: &InputFile,
+    parse: impl Fn(&[u8]) -> anyhow::Result<Option<ProducerRecord>>,
+    target: &mut Target<'_>,
+    producer: &Writer,
+) -> Outcome {
+    // A wrong file creates no topic, and a right one gets all its partitions at once.
+    if target.may_grow() {
+        let mut highest = None;
+        for (line, number) in file.lines().zip(1_u64..) {
+            let record = parse(&line?).with_context(|| format!("line {number}"))?;
+            highest = highest.max(record.and_then(|record| record.partition));
         }
-        _ => "",
+        file.rewind()?;
+        if let Some(partition) = highest {
+            target.provide_partition(partition, producer).await?;
+        }
     }
+    for (line, number) in file.lines().zip(1_u64..) {
+        let place = || format!("line {number}");
+        if let Some(record) = parse(&line?).with_context(place)? {
+            target.admit(&record, producer).await.with_context(place)?;
+        }
+    }
+    Ok(file.rewind()?)
+}
+
+/// With `--key-separator`, a blank line holds no record, unless the separator itself is blank and in it.
+fn is_blank_pair(arguments: &Produce, line: &[u8]) -> bool {
+    let Some(separator) = &arguments.key_separator else { return false };
+    line.trim_ascii().is_empty() && !String::from_utf8_lossy(line).contains(separator.as_str())
 }
 
 /// A further line with the broker's message, because a record's error has only the code.
