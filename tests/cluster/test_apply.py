@@ -6,6 +6,7 @@ import subprocess
 
 import pytest
 
+from harness.commands import vltava
 from harness.processes import Cluster, binary, running, wait_for
 from harness.topics import produce
 
@@ -119,7 +120,10 @@ def test_a_file_is_applied_once_and_drift_is_reported(tool):
     ("users:\n\t- name: b\n", "f.yaml:4: invalid YAML"),
 ])
 def test_a_bad_file_changes_nothing(tool, rest, message):
-    assert message in tool.apply("topics:\n  - name: innocent\n" + rest, "--yes", code=1).stderr
+    text = "topics:\n  - name: innocent\n" + rest
+    assert message in tool.apply(text, "--yes", code=1).stderr
+    # A check reads no secret.
+    tool.apply(text, "--check", code=DRIFT if "NOT_SET" in rest else 1)
     assert "innocent" not in tool.topics()
 
 
@@ -153,7 +157,7 @@ RIGHTS = ("authorization: {type: simple, acls: [{resource: {type: topic, name: a
           "quotas: {producerByteRate: 1000}")
 
 
-@pytest.mark.parametrize("later", [CERTIFICATE, ""])
+@pytest.mark.parametrize("later", [CERTIFICATE, pytest.param("", marks=pytest.mark.long)])
 def test_a_strimzi_user_loses_what_its_resource_no_longer_has(tool, later):
     password = "users: [{name: contractor, password: {env: SECRET}}]\n"
     tool.apply(kafka_user("bystander", f"{CERTIFICATE}, {RIGHTS}"), "--yes")
@@ -168,6 +172,58 @@ def test_a_strimzi_user_loses_what_its_resource_no_longer_has(tool, later):
     tool.apply(bare, "--yes", "--allow-destructive", "--prune")
     exported = tool.run("export").stdout
     assert "contractor" not in exported and exported.count("CN=bystander") == 2
+
+
+def test_a_check_fails_only_if_no_flag_and_no_secret_would_help(tool):
+    tool.apply("topics: [{name: checked, partitions: 2}]", "--yes")
+    for text, code in [
+        ("topics: [{name: checked, partitions: 1}]", 1),
+        ("topics: [{name: checked, config: {cleanup.policy: Delete}}]", 1),
+        ("topics: [{name: objednávky}]", 1),
+        ("users: [{name: unknown, password: <hidden>}]", 1),
+        ("topics: [{name: checked, config: {retention.ms: 1}}]", DRIFT),
+        ("configs: {brokers: {1: {plugin.secret: {env: NOT_SET}}}}", DRIFT),
+    ]:
+        tool.apply(text, "--check", code=code)
+
+
+@pytest.mark.long
+def test_a_caller_who_may_only_read_sees_drift(make_cluster, tmp_path):
+    cluster = make_cluster(1, **AUTHORIZER, allow_everyone_if_no_acl_found="true")
+    tool = Tool(tmp_path, "-b", cluster.bootstrap)
+    for resource in (["--topic", "*"], ["--cluster"]):
+        vltava(cluster, "kafka-acls", "--add", "--allow-principal", "User:*", "--operation", "Describe", *resource)
+    warnings = tool.apply("topics: [{name: a}]\n" + kafka_user("app", CERTIFICATE), "--check", code=DRIFT).stderr
+    assert "were not validated" in warnings and "cannot list quotas" in warnings
+
+
+def test_a_strimzi_user_without_its_password_is_no_match(tool):
+    user = kafka_user("shop", SCRAM)
+    assert "has no SCRAM-SHA-512 password" in tool.apply(user, "--yes").stderr
+    assert "matches" not in tool.apply(user, "--check", code=DRIFT).stderr
+    tool.apply("users: [{name: shop, password: {env: SECRET}}]\n" + user, "--yes")
+    assert tool.apply(user, "--check").stderr == "no changes: the cluster matches\n"
+
+
+def test_what_a_strimzi_resource_says_is_honored_or_named(tool):
+    tool.apply(kafka_user("paused", f"{CERTIFICATE}, {RIGHTS}"), "--yes")
+    text = "topics: [{name: never}]\nacls: []\nquotas: []\n" + kafka_user(
+        "paused", metadata="labels: {strimzi.io/cluster: a}, annotations: {strimzi.io/pause-reconciliation: true}"
+    ) + kafka_user("other", "authentication: {type: tls-external, validityDays: 5}",
+                   "labels: {strimzi.io/cluster: b}, annotations: {strimzi.io/force-renew: true}")
+    done = tool.apply(text, "--check", "--prune", code=DRIFT)
+    assert "paused" not in done.stdout
+    for named in ("left as it is", 'the clusters "a" and "b"', '"validityDays" is ignored', 'force-renew" is ignored'):
+        assert named in done.stderr
+
+
+def test_a_directory_is_read_as_kubectl_reads_it(tool, tmp_path):
+    (tmp_path / "all" / "nested").mkdir(parents=True)
+    assert "has no file" in tool.run("apply", "-f", "all", "--yes", code=1).stderr
+    for index, name in enumerate(["a.yaml", "b.yml", "c.json", ".hidden.yaml", "notes.txt", "nested/d.yaml"]):
+        (tmp_path / "all" / name).write_text(json.dumps({"kind": "KafkaTopic", "metadata": {"name": f"file-{index}"}}))
+    assert "all/nested is not read" in tool.run("apply", "-f", "all", "--yes").stderr
+    assert {name for name in tool.topics() if name.startswith("file-")} == {"file-0", "file-1", "file-2"}
 
 
 @pytest.mark.long

@@ -3,6 +3,7 @@
 //! [`Desired`] is what the files say, and [`State`] what the cluster has. [`plan`] is a pure function of the two.
 //! [`validate`] has the cluster judge the steps, and [`execute`] takes them.
 
+mod check;
 mod desired;
 mod execution;
 mod file;
@@ -13,6 +14,7 @@ mod step;
 #[cfg(test)]
 mod tests;
 
+pub use check::{Checked, check};
 pub use desired::{DEFAULT_ENTITY, Desired, FileError, HIDDEN, Place, Resource};
 pub use execution::{execute, validate};
 pub use file::{ACL_RESOURCES, Purpose, QUOTA_ENTITIES, Source, Sources};

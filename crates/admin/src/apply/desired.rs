@@ -24,10 +24,14 @@ pub struct Desired {
     pub(super) foreign_topics: BTreeSet<String>,
     pub(super) configs: BTreeMap<Resource, Settings>,
     pub(super) users: Option<BTreeMap<String, User>>,
-    /// Strimzi's users, whose credentials are neither set nor pruned.
+    /// Strimzi's users with SCRAM, whose credentials are neither set nor pruned.
     pub(super) foreign_users: BTreeSet<String>,
     /// The `KafkaUser`s. Each has only the password, ACLs and quotas that the files give it, under both of its names.
     pub(super) strimzi_users: BTreeMap<String, Place>,
+    /// Both names of each `KafkaUser` whose reconciliation is paused. Nothing of theirs is pruned.
+    pub(super) paused_users: BTreeSet<String>,
+    /// The label `strimzi.io/cluster` of the latest resource that has one.
+    pub(super) strimzi_cluster: Option<String>,
     pub(super) acls: Option<BTreeMap<AclBinding, Place>>,
     /// The principals that are to have no other ACLs.
     pub(super) principals: BTreeMap<String, Place>,
@@ -84,6 +88,8 @@ pub(super) struct User {
     pub place: Place,
     /// `None` keeps the stored credentials.
     pub password: Option<String>,
+    /// The file has [`HIDDEN`], and no source of a password.
+    pub is_hidden: bool,
     pub mechanisms: Option<BTreeSet<ScramMechanism>>,
 }
 

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use anyhow::{Context as _, bail, ensure};
 use vltava_acl::{AclFilter, PatternFilter};
 use vltava_client::admin::ScramChange;
-use vltava_client::{Admin, ApiError};
+use vltava_client::{Admin, AdminError, ApiError};
 use vltava_metadata::configs::{nearest_topic_config, topic_config};
-use vltava_schema_client::{Client, Definition};
+use vltava_schema_client::{Client, Definition, Error};
 
 use super::desired::Resource;
 use super::plan::Plan;
@@ -17,31 +17,55 @@ use crate::failures::cannot;
 use crate::moves::replication::Replication;
 use crate::schemas;
 
+/// Why the cluster refuses a step.
+pub(super) struct Refusal {
+    pub message: String,
+    /// The caller lacks a right, so the step itself may be valid.
+    pub is_denial: bool,
+}
+
+impl From<String> for Refusal {
+    fn from(message: String) -> Self {
+        Self { message, is_denial: false }
+    }
+}
+
 /// Why the cluster would refuse the plan, with a line for each step. Changes nothing.
 pub async fn validate(admin: &mut Admin, registry: Option<&Client>, plan: &Plan) -> anyhow::Result<Vec<String>> {
     let mut problems = vec![];
     for steps in plan.stages() {
-        admin.restart_time_limit();
-        match steps[0].stage {
-            Stage::Schemas => problems.extend(validate_schemas(required(registry)?, steps).await),
-            Stage::MoreReplicas | Stage::FewerReplicas => {
-                let mut replication = Replication::read(admin).await?;
-                for step in steps {
-                    if let Change::Replicas { topic, to, .. } = &step.change {
-                        problems.extend(replication.plan(topic, *to).err().map(|cause| step.problem(cause)));
-                    }
+        problems.extend(validate_stage(admin, registry, steps).await?.into_iter().map(|refusal| refusal.message));
+    }
+    Ok(problems)
+}
+
+pub(super) async fn validate_stage(
+    admin: &mut Admin,
+    registry: Option<&Client>,
+    steps: &[Step],
+) -> anyhow::Result<Vec<Refusal>> {
+    let mut problems = vec![];
+    admin.restart_time_limit();
+    match steps[0].stage {
+        Stage::Schemas => problems.extend(validate_schemas(required(registry)?, steps).await),
+        Stage::MoreReplicas | Stage::FewerReplicas => {
+            let mut replication = Replication::read(admin).await?;
+            for step in steps {
+                if let Change::Replicas { topic, to, .. } = &step.change {
+                    problems.extend(replication.plan(topic, *to).err().map(|cause| Refusal::from(step.problem(cause))));
                 }
             }
-            Stage::Users | Stage::NewAcls | Stage::OldAcls | Stage::OwnPassword => {
-                if !requests::may_alter_cluster(admin).await.map_err(cannot("describe the cluster"))? {
-                    problems.push(steps[0].problem("that needs ALTER on the cluster"));
-                }
+        }
+        Stage::Users | Stage::NewAcls | Stage::OldAcls | Stage::OwnPassword => {
+            if !requests::may_alter_cluster(admin).await.map_err(cannot("describe the cluster"))? {
+                problems
+                    .push(Refusal { message: steps[0].problem("that needs ALTER on the cluster"), is_denial: true });
             }
-            Stage::Deletions => {}
-            Stage::Defaults | Stage::NewTopics | Stage::TopicConfigs | Stage::Partitions | Stage::Quotas => {
-                for batch in batches(steps) {
-                    problems.extend(send(admin, registry, batch, true).await?);
-                }
+        }
+        Stage::Deletions => {}
+        Stage::Defaults | Stage::NewTopics | Stage::TopicConfigs | Stage::Partitions | Stage::Quotas => {
+            for batch in batches(steps) {
+                problems.extend(send(admin, registry, batch, true).await?);
             }
         }
     }
@@ -51,7 +75,8 @@ pub async fn validate(admin: &mut Admin, registry: Option<&Client>, plan: &Plan)
 /// Takes the steps of one stage, and stops at the first request that fails. The caller moves replicas itself.
 pub async fn execute(admin: &mut Admin, registry: Option<&Client>, steps: &[Step]) -> anyhow::Result<()> {
     for batch in batches(steps) {
-        let problems = send(admin, registry, batch, false).await?;
+        let refusals = send(admin, registry, batch, false).await?;
+        let problems = Vec::from_iter(refusals.into_iter().map(|refusal| refusal.message));
         ensure!(problems.is_empty(), problems.join("\n"));
     }
     Ok(())
@@ -79,10 +104,10 @@ async fn send(
     registry: Option<&Client>,
     batch: &[Step],
     validate_only: bool,
-) -> anyhow::Result<Vec<String>> {
+) -> anyhow::Result<Vec<Refusal>> {
     admin.restart_time_limit();
     let (first, changes) = (&batch[0], batch.iter().map(|step| &step.change));
-    let alone = |cause: Option<String>| Vec::from_iter(cause.map(|cause| first.problem(cause)));
+    let alone = |cause: Option<String>| Vec::from_iter(cause.map(|cause| Refusal::from(first.problem(cause))));
     Ok(match &first.change {
         Change::CreateTopic { .. } => {
             let topics = changes.filter_map(|change| match change {
@@ -137,7 +162,9 @@ async fn send(
             refusals_in_order(batch, admin.delete_acls(&filters).await.map_err(cannot("delete ACLs"))?)
         }
         Change::Quota { entity, limits } => {
-            alone(cause(admin.alter_client_quotas(entity, limits, validate_only).await))
+            let error = admin.alter_client_quotas(entity, limits, validate_only).await.err();
+            let is_denial = matches!(&error, Some(AdminError::Api(error)) if requests::is_denial(error));
+            Vec::from_iter(error.map(|error| Refusal { message: first.problem(error), is_denial }))
         }
         Change::SetPassword { user, mechanism, password, iterations } => {
             let change = ScramChange::Set { mechanism: *mechanism, password, iterations: *iterations };
@@ -172,16 +199,19 @@ fn name(change: &Change) -> Option<String> {
     }
 }
 
-fn refusals(batch: &[Step], outcomes: &Outcomes) -> Vec<String> {
+fn refusals(batch: &[Step], outcomes: &Outcomes) -> Vec<Refusal> {
     let refusal = |step: &Step| match outcomes.get(&name(&step.change)?) {
-        Some(outcome) => outcome.as_ref().err().map(|error| explain(step, error)),
-        None => Some(step.problem("the broker's response omits it")),
+        Some(outcome) => {
+            let error = outcome.as_ref().err()?;
+            Some(Refusal { message: explain(step, error), is_denial: requests::is_denial(error) })
+        }
+        None => Some(step.problem("the broker's response omits it").into()),
     };
     batch.iter().filter_map(refusal).collect()
 }
 
-fn refusals_in_order<T>(batch: &[Step], outcomes: Vec<Result<T, ApiError>>) -> Vec<String> {
-    batch.iter().zip(outcomes).filter_map(|(step, outcome)| Some(step.problem(outcome.err()?))).collect()
+fn refusals_in_order<T>(batch: &[Step], outcomes: Vec<Result<T, ApiError>>) -> Vec<Refusal> {
+    batch.iter().zip(outcomes).filter_map(|(step, outcome)| Some(Refusal::from(step.problem(outcome.err()?)))).collect()
 }
 
 /// Points to the line of a topic's config that is unknown or invalid, if there is one.
@@ -204,7 +234,7 @@ fn explain(step: &Step, error: &ApiError) -> String {
 }
 
 /// The registry judges a schema against what it has now. One that depends on an earlier step is only parsed, if it can be.
-async fn validate_schemas(registry: &Client, steps: &[Step]) -> Vec<String> {
+async fn validate_schemas(registry: &Client, steps: &[Step]) -> Vec<Refusal> {
     let mut problems = vec![];
     let (mut changed, mut pending) = (BTreeSet::new(), BTreeSet::<&String>::new());
     for step in steps {
@@ -213,8 +243,13 @@ async fn validate_schemas(registry: &Client, steps: &[Step]) -> Vec<String> {
             Change::Register { subject, definition } => {
                 let is_first = changed.insert(subject);
                 if !definition.references.iter().any(|reference| pending.contains(&reference.subject)) {
-                    let found = objections(registry, is_first.then_some(subject.as_str()), definition).await;
-                    problems.extend(found.iter().map(|cause| step.problem(cause)));
+                    match objections(registry, is_first.then_some(subject.as_str()), definition).await {
+                        Ok(found) => problems.extend(found.iter().map(|cause| Refusal::from(step.problem(cause)))),
+                        Err(error) => {
+                            let is_denial = error.status() == Some(403);
+                            problems.push(Refusal { message: step.problem(error), is_denial });
+                        }
+                    }
                 }
                 pending.insert(subject);
             }
@@ -224,10 +259,9 @@ async fn validate_schemas(registry: &Client, steps: &[Step]) -> Vec<String> {
     problems
 }
 
-async fn objections(registry: &Client, subject: Option<&str>, definition: &Definition) -> Vec<String> {
-    let outcome = match subject {
+async fn objections(registry: &Client, subject: Option<&str>, definition: &Definition) -> Result<Vec<String>, Error> {
+    match subject {
         Some(subject) => schemas::check(registry, subject, definition, false).await.map(|checked| checked.problems),
         None => registry.parse(definition).await.map(|_| vec![]),
-    };
-    outcome.unwrap_or_else(|error| vec![error.to_string()])
+    }
 }

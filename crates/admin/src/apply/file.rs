@@ -169,8 +169,9 @@ impl Desired {
     fn read_user(&mut self, node: &Node, sources: Sources<'_>) -> Outcome {
         node.check_keys(&["name", "password", "mechanisms"])?;
         let password = node.require("password")?;
+        let is_hidden = matches!(&password.value, Value::Text(text) if text == HIDDEN);
         let password = match &password.value {
-            Value::Text(text) if text == HIDDEN => None,
+            _ if is_hidden => None,
             Value::Map(_) => resolve(password, Purpose::Password, sources)?,
             _ => return Err(password.place.error("write a password as {file: PATH} or {env: NAME}")),
         };
@@ -178,7 +179,7 @@ impl Desired {
         let mechanisms = node.get("mechanisms").map(|names| {
             names.one_or_many().iter().map(|name| name.choice(&choices)).collect::<Result<BTreeSet<_>, _>>()
         });
-        let user = User { place: node.place.clone(), password, mechanisms: mechanisms.transpose()? };
+        let user = User { place: node.place.clone(), password, is_hidden, mechanisms: mechanisms.transpose()? };
         let first = self.users.get_or_insert_default().insert(node.require("name")?.name()?.to_owned(), user);
         once(first.map(|first| first.place), &node.place, "this user")
     }

@@ -11,9 +11,10 @@ use vltava_metadata::configs::{ConfigSource, CopyClass, copy_class, topic_config
 use vltava_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use vltava_schema::Level;
 use vltava_schema_client::{Client, Error, Registered, Version};
+use vltava_security::sasl::ScramMechanism;
 use vltava_types::ErrorCode;
 
-use super::desired::{Desired, Resource};
+use super::desired::{Desired, FileError, Resource};
 use super::plan::is_internal;
 use super::requests::{BATCH, has_denial};
 use crate::failures::cannot;
@@ -48,6 +49,8 @@ pub struct State {
     pub versions: Vec<Registered>,
     /// What could not be compared with the files.
     pub warnings: Vec<String>,
+    /// The `KafkaUser`s with SCRAM that cannot log in. No step changes that, because no file has their passwords.
+    pub missing_passwords: Vec<FileError>,
     pub(super) subjects: BTreeSet<String>,
     /// The indexes of the files' schemas that are registered.
     pub(super) registered: BTreeSet<usize>,
@@ -93,6 +96,9 @@ impl State {
         let has_strimzi_users = !desired.strimzi_users.is_empty();
         if desired.users.is_some() || has_strimzi_users {
             let read = state.read_users(admin).await;
+            if read.is_ok() {
+                state.missing_passwords = missing_passwords(desired, &state.users);
+            }
             state.check_read(read, desired.users.is_some())?;
         }
         if desired.acls.is_some() || has_strimzi_users {
@@ -213,6 +219,19 @@ impl State {
         self.quotas = admin.describe_client_quotas(&[], false).await.map_err(cannot("list quotas"))?;
         Ok(())
     }
+}
+
+fn missing_passwords(desired: &Desired, stored: &BTreeMap<String, ScramIterations>) -> Vec<FileError> {
+    let mut missing = vec![];
+    for (name, place) in desired.strimzi_users.iter().filter(|(name, _)| desired.foreign_users.contains(*name)) {
+        let is_listed = desired.users.as_ref().is_some_and(|users| users.contains_key(name));
+        let is_stored = stored.get(name).is_some_and(|stored| stored.contains_key(&ScramMechanism::Sha512));
+        if !is_listed && !is_stored {
+            let problem = format!("{name:?} has no SCRAM-SHA-512 password, and none is generated");
+            missing.push(place.error(format!("{problem}; give it under \"users\"")));
+        }
+    }
+    missing
 }
 
 /// ACLs can hide topics from all but a super user.

@@ -1,5 +1,6 @@
 //! `vltava apply`: makes a cluster match files.
 
+use std::fs::DirEntry;
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
 
@@ -26,10 +27,11 @@ const STANDARD_INPUT: &str = "-";
 
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// A YAML file, of Vltava's format or with Strimzi's resources, or - for standard input. May be repeated.
+    /// A YAML file, of Vltava's format or with Strimzi's resources, a directory of such files, or - for standard input.
+    /// May be repeated.
     #[arg(short, long = "file", required = true, value_name = "FILE")]
     files: Vec<String>,
-    /// Only show the plan. The exit code is 3 if the cluster differs from the files.
+    /// Only show and validate the plan. The exit code is 3 if the cluster differs, and 1 if the files cannot be applied.
     #[arg(long, conflicts_with = "yes")]
     check: bool,
     /// Do not ask before the changes.
@@ -50,7 +52,7 @@ pub struct Arguments {
 /// Returns the exit code.
 pub async fn run(arguments: &Arguments, console: &mut Console<'_>) -> anyhow::Result<u8> {
     let common = &arguments.common;
-    let desired = read_files(arguments)?;
+    let desired = read_files(arguments, console)?;
     for warning in &desired.warnings {
         console.complain(format_args!("warning: {warning}"))?;
     }
@@ -72,10 +74,20 @@ pub async fn run(arguments: &Arguments, console: &mut Console<'_>) -> anyhow::Re
         common.show(&report(&plan), console).map_err(|error| anyhow!("cannot print the plan: {error}"))?;
     }
     let changes = format!("{} change{}", plan.drift(), if plan.drift() == 1 { "" } else { "s" });
-    if plan.drift() == 0 {
-        console.complain("no changes: the cluster matches")?;
+    for missing in &state.missing_passwords {
+        console.complain(format_args!("warning: {missing}"))?;
     }
-    if arguments.check && plan.drift() > 0 {
+    if plan.drift() == 0 && state.missing_passwords.is_empty() {
+        console.complain("no changes: the cluster matches")?;
+    } else if arguments.check && plan.drift() == 0 {
+        console.complain("the cluster differs: not every KafkaUser can log in")?;
+        return Ok(DRIFT);
+    } else if arguments.check {
+        let checked = apply::check(&mut admin, registry.as_ref(), desired, &state, arguments.prune).await?;
+        ensure!(checked.refusals.is_empty(), checked.refusals.join("\n"));
+        if checked.is_partial {
+            console.complain("warning: the steps that you may not take were not validated")?;
+        }
         console.complain(format_args!("the cluster differs by {changes}"))?;
         return Ok(DRIFT);
     }
@@ -104,9 +116,17 @@ pub async fn run(arguments: &Arguments, console: &mut Console<'_>) -> anyhow::Re
     Ok(0)
 }
 
-fn read_files(arguments: &Arguments) -> anyhow::Result<Desired> {
+fn read_files(arguments: &Arguments, console: &mut Console<'_>) -> anyhow::Result<Desired> {
+    let mut files = vec![];
+    for path in &arguments.files {
+        if path != STANDARD_INPUT && Path::new(path).is_dir() {
+            files.extend(files_in(path, console)?);
+        } else {
+            files.push(path.clone());
+        }
+    }
     let mut desired = Desired::default();
-    for file in &arguments.files {
+    for file in &files {
         let (name, path, directory) = match file.as_str() {
             STANDARD_INPUT => ("standard input", "/dev/stdin", None),
             file => (file, file, Path::new(file).parent()),
@@ -121,6 +141,26 @@ fn read_files(arguments: &Arguments) -> anyhow::Result<Desired> {
         })?;
     }
     Ok(desired)
+}
+
+/// The YAML and JSON files of a directory, in order of name. As with `kubectl`, subdirectories are not read.
+fn files_in(directory: &str, console: &mut Console<'_>) -> anyhow::Result<Vec<String>> {
+    let entries = Path::new(directory).read_dir().and_then(|entries| entries.collect::<io::Result<Vec<_>>>());
+    let mut entries = entries.with_context(|| format!("cannot read {directory}"))?;
+    // Editors and Kubernetes' volumes keep copies under hidden names.
+    entries.retain(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."));
+    entries.sort_by_key(DirEntry::file_name);
+    let mut files = vec![];
+    for path in entries.iter().map(DirEntry::path) {
+        let extension = path.extension().unwrap_or_default();
+        if path.is_dir() {
+            console.complain(format_args!("warning: {} is not read; add it with --file", path.display()))?;
+        } else if ["yaml", "yml", "json"].iter().any(|known| extension.eq_ignore_ascii_case(known)) {
+            files.push(path.to_string_lossy().into_owned());
+        }
+    }
+    ensure!(!files.is_empty(), "{directory} has no file that ends in .yaml, .yml or .json");
+    Ok(files)
 }
 
 fn read_source(source: Source<'_>, purpose: Purpose, directory: &Path) -> anyhow::Result<String> {

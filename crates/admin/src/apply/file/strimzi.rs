@@ -6,7 +6,7 @@ use vltava_acl::{CLUSTER_NAME, ResourceType};
 
 use super::yaml::Node;
 use super::{ACL_RESOURCES, Outcome, Rule};
-use crate::apply::desired::{Desired, Resource, Settings, login_names, quota_entity};
+use crate::apply::desired::{Desired, FileError, Resource, Settings, login_names, quota_entity};
 use crate::apply::plan::is_internal;
 
 const QUOTAS: [(&str, &str); 4] = [
@@ -19,6 +19,9 @@ const QUOTAS: [(&str, &str); 4] = [
 /// Kafka 4.0 removed these topic configs, and the files of older clusters still have them.
 const REMOVED_CONFIGS: [&str; 3] =
     ["message.downconversion.enable", "message.format.version", "message.timestamp.difference.max.ms"];
+
+const MANAGED: &str = "strimzi.io/managed";
+const PAUSED: &str = "strimzi.io/pause-reconciliation";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Authentication {
@@ -42,18 +45,41 @@ pub fn read(desired: &mut Desired, resource: &Node) -> Outcome {
         }
     };
     resource.check_keys(&["apiVersion", "kind", "metadata", "spec", "status"])?;
-    read_spec(desired, resource.require("metadata")?, resource.get("spec"))
+    let metadata = resource.require("metadata")?;
+    if let Some(label) = metadata.get("labels").and_then(|labels| labels.get("strimzi.io/cluster")) {
+        let cluster = label.text()?;
+        if let Some(other) = desired.strimzi_cluster.replace(cluster.to_owned()).filter(|other| other != cluster) {
+            let problem = format!("the resources of the clusters {other:?} and {cluster:?} all go to this one");
+            desired.warnings.push(label.place.error(problem));
+        }
+    }
+    read_spec(desired, metadata, resource.get("spec"))
+}
+
+/// Whether one of the `honored` annotations has its value, and so tells Strimzi to leave the resource alone. Warns of
+/// that, and of Strimzi's other annotations.
+fn is_left_alone(desired: &mut Desired, metadata: &Node, honored: &[(&str, bool)]) -> Result<bool, FileError> {
+    let mut is_left = false;
+    let annotations = metadata.get("annotations").map(Node::map).transpose()?.into_iter().flatten();
+    for (key, node) in annotations.filter(|(key, node)| key.starts_with("strimzi.io/") && !node.is_null()) {
+        let problem = match honored.iter().find(|(name, _)| name == key) {
+            None => format!("the annotation {key:?} is ignored"),
+            Some((_, value)) if node.boolean()? == *value => {
+                is_left = true;
+                format!("{key} is {value}, so this resource is left as it is")
+            }
+            Some(_) => continue,
+        };
+        desired.warnings.push(node.place.error(problem));
+    }
+    Ok(is_left)
 }
 
 fn topic(desired: &mut Desired, metadata: &Node, spec: Option<&Node>) -> Outcome {
     spec.map_or(Ok(()), |spec| spec.check_keys(&["topicName", "partitions", "replicas", "config"]))?;
     let field = |key: &str| spec?.get(key);
     let name = field("topicName").map_or_else(|| metadata.require("name"), Ok)?;
-    let managed = metadata.get("annotations").and_then(|annotations| annotations.get("strimzi.io/managed"));
-    if let Some(managed) = managed
-        && !managed.boolean()?
-    {
-        desired.warnings.push(managed.place.error("this topic is not managed, so it is left as it is"));
+    if is_left_alone(desired, metadata, &[(MANAGED, false), (PAUSED, true)])? {
         desired.foreign_topics.insert(name.name()?.to_owned());
         return Ok(());
     }
@@ -81,7 +107,15 @@ fn user(desired: &mut Desired, metadata: &Node, spec: Option<&Node>) -> Outcome 
     let field = |key: &str| spec?.get(key);
     let written = metadata.require("name")?;
     let mut name = written.name()?.to_owned();
-    desired.strimzi_users.insert(name.clone(), written.place.clone());
+    if is_left_alone(desired, metadata, &[(PAUSED, true)])? {
+        desired.paused_users.extend(login_names(&name));
+        return Ok(());
+    }
+    if let Some(first) = desired.strimzi_users.insert(name.clone(), written.place.clone()) {
+        desired
+            .warnings
+            .push(written.place.error(format!("this user is also at {first}, and gets the rights of both")));
+    }
     for login in login_names(&name) {
         desired.principals.entry(format!("User:{login}")).or_insert_with(|| written.place.clone());
     }
@@ -92,9 +126,14 @@ fn user(desired: &mut Desired, metadata: &Node, spec: Option<&Node>) -> Outcome 
             ("scram-sha-512", Authentication::Scram),
         ];
         let authentication = node.require("type")?.choice(&types)?;
+        for (key, value) in node.map()?.iter().filter(|(key, _)| *key != "type") {
+            let problem = match key.as_str() {
+                "password" => format!("the password of {name:?} is not taken from here; give it under \"users\""),
+                _ => format!("the key {key:?} is ignored"),
+            };
+            desired.warnings.push(value.place.error(problem));
+        }
         if authentication == Authentication::Scram {
-            let problem = format!("the password of {name:?} is not taken from here; give it under \"users\"");
-            desired.warnings.push(node.place.error(problem));
             desired.foreign_users.insert(name.clone());
         } else {
             name = format!("CN={name}");
@@ -132,7 +171,12 @@ fn acl(desired: &mut Desired, principal: &str, node: &Node) -> Outcome {
     let pattern = resource.get("patternType").map(|node| node.choice(&[("literal", false), ("prefix", true)]));
     let is_prefix = pattern.transpose()?.unwrap_or(false);
     let rule = match resource_type {
-        ResourceType::Cluster => Rule { principal, resource_type, name: CLUSTER_NAME, is_prefix: false },
+        ResourceType::Cluster => {
+            if let Some(name) = resource.get("name").filter(|name| name.text().ok() != Some(CLUSTER_NAME)) {
+                desired.warnings.push(name.place.error("the name is ignored, so this ACL applies to this cluster"));
+            }
+            Rule { principal, resource_type, name: CLUSTER_NAME, is_prefix: false }
+        }
         _ => Rule { principal, resource_type, name: resource.require("name")?.name()?, is_prefix },
     };
     let operations = match (node.get("operation"), node.get("operations")) {

@@ -14,6 +14,9 @@ pub fn quotas(desired: &Desired, state: &State, prune: bool) -> Vec<Step> {
     let mut managed = BTreeMap::new();
     if prune && desired.quotas.is_some() {
         managed.extend(state.quotas.keys().map(|entity| (entity.clone(), None)));
+        for user in &desired.paused_users {
+            managed.remove(&quota_entity(user.clone()));
+        }
     }
     for (user, place) in &desired.strimzi_users {
         managed.extend(login_names(user).map(|name| (quota_entity(name), Some(place))));
@@ -72,7 +75,7 @@ pub fn users(desired: &Desired, state: &State, prune: bool) -> Vec<Step> {
     }
     for (name, stored) in &state.users {
         let place = desired.strimzi_users.get(name);
-        let is_spared = desired.foreign_users.contains(name) || is_protected(&format!("User:{name}"), state);
+        let is_spared = desired.foreign_users.contains(name) || is_protected(&format!("User:{name}"), desired, state);
         if (prune || place.is_some()) && !listed.contains_key(name) && !is_spared {
             let change = |&mechanism: &ScramMechanism| Change::DeleteCredential { user: name.clone(), mechanism };
             steps.extend(stored.keys().map(|mechanism| Step::deletion(Stage::Users, place, change(mechanism))));
@@ -96,7 +99,7 @@ pub fn acls(desired: &Desired, state: &State, prune: bool) -> Vec<Step> {
     let mut result = BTreeSet::from_iter(listed.keys());
     for acl in current.iter().filter(|acl| !listed.contains_key(*acl)) {
         let place = desired.principals.get(&acl.principal);
-        if place.is_some() || (prune && !is_protected(&acl.principal, state)) {
+        if place.is_some() || (prune && !is_protected(&acl.principal, desired, state)) {
             steps.push(Step::deletion(Stage::OldAcls, place, Change::RemoveAcl(acl.clone())));
         } else {
             result.insert(acl);
@@ -117,8 +120,9 @@ pub fn acls(desired: &Desired, state: &State, prune: bool) -> Vec<Step> {
 }
 
 /// Nodes log in as super users.
-fn is_protected(principal: &str, state: &State) -> bool {
-    state.caller.as_deref() == Some(principal) || state.authorizer.super_users.contains(principal)
+fn is_protected(principal: &str, desired: &Desired, state: &State) -> bool {
+    let is_paused = principal.strip_prefix("User:").is_some_and(|name| desired.paused_users.contains(name));
+    is_paused || state.caller.as_deref() == Some(principal) || state.authorizer.super_users.contains(principal)
 }
 
 fn may_change_acls<'a>(principal: &str, acls: impl Iterator<Item = &'a AclBinding>, state: &State) -> bool {
