@@ -72,7 +72,7 @@ def test_the_context_has_what_the_build_reads(windows_clone, tmp_path):
     metadata = ["cargo", "metadata", "--no-deps", "--offline", "--format-version=1"]
     subprocess.run(metadata, cwd=tmp_path, stdout=subprocess.DEVNULL, check=True)
 
-    needed = [tmp_path / "Cargo.lock", tmp_path / "proto/vltava/raft.proto"]
+    needed = [tmp_path / "Cargo.lock", tmp_path / "proto/vltava/raft.proto", tmp_path / "deploy/systemd/vltava.service"]
     needed += [tmp_path / path.relative_to(windows_clone) for path in (windows_clone / "deploy/image").rglob("*")]
     for source in tmp_path.glob("crates/*/src/**/*.rs"):
         needed += [source.parent / it for it in re.findall(r'include_(?:str|bytes)!\("(.*?)"\)', source.read_text())]

@@ -33,8 +33,10 @@ def environment(service: dict, directory: Path, ports: dict[str, list[int]]) -> 
     }
 
 
-def test_the_brokers_form_a_cluster_that_needs_a_login_and_takes_renewed_certificates(tmp_path):
+def test_the_brokers_form_a_cluster_that_needs_a_login_and_takes_renewed_certificates(tmp_path, monkeypatch):
     secrets = tmp_path / "secrets"
+    (tmp_path / "vltava").symlink_to(binary())
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     subprocess.run([COMPOSE / "make-secrets", secrets], check=True)
     services = yaml.safe_load((COMPOSE / "secured.yml").read_text())["services"]
     free = iter(free_ports(9))
@@ -47,7 +49,7 @@ def test_the_brokers_form_a_cluster_that_needs_a_login_and_takes_renewed_certifi
 
     def certificate() -> bytes:
         context = ssl.create_default_context(cafile=secrets / "ca.pem")
-        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        context.verify_flags |= ssl.VERIFY_X509_STRICT
         with context.wrap_socket(socket.create_connection(("127.0.0.1", port), 30), server_hostname="broker-1") as tls:
             return tls.getpeercert(True)
 

@@ -244,6 +244,7 @@ def test_the_cluster_of_the_production_page(new_cluster, leave, tmp_path):
         for old, new in {
             **voters, "NODE_ID": node.node_id, "THIS_RACK": f"zone-{node.node_id}",
             "THIS_HOST:9092": f"localhost:{node.port}", "//:9092": f"//{node.address}",
+            "THIS_HOST:9093": f"localhost:{listener_port(node, 'CONTROLLER')}",
             "//:9093": f"//127.0.0.1:{listener_port(node, 'CONTROLLER')}",
             "0.0.0.0:9644": f"127.0.0.1:{node.http_port}", "0.0.0.0:9645": f"127.0.0.1:{free_ports(1)[0]}",
             "/etc/vltava": node.directory, "/var/lib/vltava": node.data,

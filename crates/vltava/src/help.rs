@@ -4,7 +4,7 @@ use clap::Command;
 use vltava_cli::kafka;
 
 const TASKS: [(&str, &[&str]); 9] = [
-    ("Run brokers", &["serve", "cluster", "demo"]),
+    ("Run brokers", &["serve", "init", "cluster", "demo"]),
     ("Topics and records", &["topics", "produce", "consume", "purge", "offsets", "schemas", "schema-registry", "perf"]),
     ("Applications", &["groups", "queues", "streams", "transactions", "producers", "clients"]),
     ("Configs and access", &["configs", "users", "acls", "quotas", "apply", "export"]),

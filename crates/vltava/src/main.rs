@@ -21,6 +21,8 @@ use vltava_sandbox::cluster::{self, ClusterArguments};
 use vltava_sandbox::demo::{self, Demo};
 use vltava_server::serve::ServeArguments;
 use vltava_server::{logging, schema_registry};
+use vltava_setup::compose;
+use vltava_setup::init::{self, InitArguments};
 
 /// A Kafka-compatible event streaming cluster in one binary.
 #[derive(Parser)]
@@ -34,6 +36,14 @@ struct Arguments {
 enum Command {
     /// Run one node. Without a file it is a single broker on localhost:9092 with its data in ./vltava-data.
     Serve(ServeArguments),
+    /// Write the settings, certificates and passwords of a secured cluster's hosts.
+    ///
+    /// Later runs add hosts, renew the certificates, and issue certificates for clients. No run overwrites the authority
+    /// or a password.
+    Init(InitArguments),
+    /// Writes the secrets of deploy/compose/secured.yml.
+    #[command(hide = true)]
+    ComposeSecrets { directory: PathBuf },
     /// Check whether a node on this machine is live (the default) or ready. The exit code gives the result.
     Health(HealthArguments),
     /// Run a cluster of several broker processes on this machine, until Ctrl-C.
@@ -75,7 +85,7 @@ enum Command {
     Profile(commands::profile::Command),
     /// The hooks and the init container of the Helm chart.
     #[command(subcommand, hide = true)]
-    Kubernetes(kubernetes::Command),
+    Kubernetes(kubernetes::Step),
     /// Write a completion script for a shell to standard output.
     Completions { shell: clap_complete::Shell },
     /// Write man pages into a directory.
@@ -118,6 +128,8 @@ fn main() -> ExitCode {
         Command::Image(command) => return run_client(async |console| image::commands::run(command, console).await),
         Command::ImportKafka(arguments) => import::run(&arguments, &mut Console::of_process()),
         Command::ReturnToKafka(arguments) => returning::run(&arguments, &mut Console::of_process()),
+        Command::Init(arguments) => init::run(&arguments).and_then(print),
+        Command::ComposeSecrets { directory } => compose::run(&directory).and_then(print),
         Command::Health(arguments) => health::run(&arguments),
         Command::Cluster(arguments) => logging::init(None).and_then(|()| cluster::run(arguments)),
         Command::ClusterJanitor => cluster::temporary::run_janitor(),
@@ -131,7 +143,7 @@ fn main() -> ExitCode {
         }
         Command::Client(command) => return run_client(async |console| commands::run(*command, console).await),
         Command::Profile(command) => return run_client(async |console| commands::profile::run(command, console).await),
-        Command::Kubernetes(command) => return run_client(async |console| kubernetes::run(command, console).await),
+        Command::Kubernetes(step) => return run_client(async |console| kubernetes::run_step(step, console).await),
         Command::Completions { shell } => {
             let mut script = vec![];
             let tools = help::tool_names().map(|name| clap::Command::new(name).about("Kafka's tool of this name"));
@@ -146,6 +158,10 @@ fn main() -> ExitCode {
 /// The definition of the whole command line.
 fn program() -> clap::Command {
     help::group_by_task(QuorumCommand::add_to(Arguments::command()))
+}
+
+fn print(text: String) -> anyhow::Result<()> {
+    Ok(std::io::stdout().write_all(text.as_bytes())?)
 }
 
 fn exit_code(outcome: anyhow::Result<()>) -> ExitCode {

@@ -1,6 +1,6 @@
 //! `vltava cluster --secure`: the certificates, the administrator and the settings of a secured local cluster.
 //!
-//! Clients use SASL_SSL with SCRAM. Nodes use mutual TLS  with one shared certificate. The authority's key is discarded
+//! Clients use SASL_SSL with SCRAM. Nodes use mutual TLS with one shared certificate. The authority's key is discarded
 //! after signing it, so no other certificate that the nodes trust can be issued.
 
 use std::fs::DirBuilder;
@@ -15,12 +15,11 @@ use vltava_cli::bootstrap::local_cluster::{CLIENT_PROPERTIES, SECRETS};
 use vltava_cli::settings_file::{read_settings, write_private};
 use vltava_client::Security;
 use vltava_host::log::info;
-use vltava_host::{clock, fs, random};
+use vltava_host::{clock, fs};
 use vltava_security::tls::{Acceptor, CertificateAuthority};
+use vltava_setup::password;
+use vltava_setup::settings::{self, ADMIN, MECHANISM, NODE_NAME};
 
-const ADMIN: &str = "admin";
-const NODE: &str = "vltava-node";
-const MECHANISM: &str = "SCRAM-SHA-512";
 const HEADER: &str = "# The administrator of this `vltava cluster --secure`. Use it with --command-config.\n";
 
 /// The files in the data directory of a secured cluster.
@@ -46,7 +45,7 @@ impl Secrets {
             client_properties: data_dir.join(CLIENT_PROPERTIES),
             authority: directory.join("ca.pem"),
             key_store: directory.join("node.pem"),
-            password: password(&directory.join("admin.password"))?,
+            password: password::of_initial_user(&directory.join(password::ADMIN_FILE))?,
         };
         if !secrets.has_certificate_for(host)? {
             secrets.issue_certificates(host)?;
@@ -56,18 +55,7 @@ impl Secrets {
 
     /// The settings of every node, besides its listeners.
     pub fn node_settings(&self) -> Vec<(&'static str, String)> {
-        vec![
-            ("ssl.keystore.type", "PEM".to_owned()),
-            ("ssl.keystore.location", self.key_store.display().to_string()),
-            ("ssl.truststore.type", "PEM".to_owned()),
-            ("ssl.truststore.location", self.authority.display().to_string()),
-            ("listener.name.controller.ssl.client.auth", "required".to_owned()),
-            ("vltava.node.principals", format!("User:CN={NODE}")),
-            ("sasl.enabled.mechanisms", format!("{MECHANISM},SCRAM-SHA-256")),
-            ("vltava.scram.initial.users", format!("{MECHANISM}=[name={ADMIN},password={}]", self.password)),
-            ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer".to_owned()),
-            ("super.users", format!("User:{ADMIN}")),
-        ]
+        settings::of_node(&self.key_store, &self.authority, NODE_NAME, &self.password)
     }
 
     /// What a client needs to connect as the administrator, with the first password.
@@ -84,23 +72,13 @@ impl Secrets {
     /// the addresses and the authority's path.
     pub fn write_client_properties(&self, bootstrap: &str) -> anyhow::Result<Security> {
         let file = &self.client_properties;
-        let login = format!(
-            "org.apache.kafka.common.security.scram.ScramLoginModule required username=\"{ADMIN}\" password=\"{}\";",
-            self.password
-        );
         let mut settings = if file.exists() { read_settings(&file.to_string_lossy())? } else { Default::default() };
-        for (name, value) in [
-            ("security.protocol", "SASL_SSL"),
-            ("sasl.mechanism", MECHANISM),
-            ("sasl.jaas.config", &login),
-            ("ssl.truststore.type", "PEM"),
-        ] {
-            settings.entry(name.to_owned()).or_insert_with(|| value.to_owned());
+        for (name, value) in settings::of_admin(&self.authority, MECHANISM, &self.password) {
+            settings.entry(name.to_owned()).or_insert(value);
         }
         settings.insert("bootstrap.servers".to_owned(), bootstrap.to_owned());
         settings.insert("ssl.truststore.location".to_owned(), self.authority.display().to_string());
-        let lines = settings.iter().map(|(name, value)| format!("{name}={}\n", escape_for_java(value)));
-        write_private(file, &format!("{HEADER}{}", lines.collect::<String>()))?;
+        write_private(file, &format!("{HEADER}{}", settings::to_properties(settings.clone())))?;
         Security::from_settings(&mut settings.into_iter().collect()).with_context(|| file.display().to_string())
     }
 
@@ -121,7 +99,7 @@ impl Secrets {
         if !hosts.contains(&host.as_str()) {
             hosts.push(&host);
         }
-        let node = authority.issue(NODE, &hosts)?;
+        let node = authority.issue(NODE_NAME, &hosts)?;
         // The key store is written last, so that an interrupted start never leaves one of another authority.
         fs::remove_if_present(&self.key_store)?;
         write_private(&self.authority, &authority.certificate_pem())?;
@@ -146,28 +124,4 @@ pub fn refuse_if_secured(data_dir: &Path) -> anyhow::Result<()> {
 pub fn remove_client_properties(data_dir: &Path) -> io::Result<()> {
     let file = data_dir.join(CLIENT_PROPERTIES);
     if fs::read_to_string(&file).is_ok_and(|text| text.starts_with(HEADER)) { fs::remove_file(file) } else { Ok(()) }
-}
-
-fn password(file: &Path) -> anyhow::Result<String> {
-    if !file.exists() {
-        write_private(file, &format!("{:032x}\n", u128::from_ne_bytes(random::bytes())))?;
-    }
-    let text = fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
-    let password = text.trim();
-    ensure!(
-        !password.is_empty() && password.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)),
-        "{} must hold a password of letters, digits, '-', '_' and '.'",
-        file.display()
-    );
-    Ok(password.to_owned())
-}
-
-/// Java reads properties files as Latin-1.
-fn escape_for_java(value: &str) -> String {
-    let escape = |unit: u16| match u8::try_from(unit) {
-        Ok(b'\\') => "\\\\".to_owned(),
-        Ok(byte @ b' '..=b'~') => char::from(byte).to_string(),
-        _ => format!("\\u{unit:04x}"),
-    };
-    value.encode_utf16().map(escape).collect()
 }
