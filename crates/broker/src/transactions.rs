@@ -71,6 +71,11 @@ pub(crate) struct TransactionCoordinators {
 }
 
 impl TransactionCoordinators {
+    /// The partition of `__transaction_state` that holds an id; `None` until the topic exists.
+    pub fn partition_of(&self, transactional_id: &str) -> Option<PartitionIndex> {
+        self.shards.partition_of(transactional_id)
+    }
+
     pub fn start(broker: Weak<Broker>, broker_config: &BrokerConfig, replicas: &Arc<ReplicaManager>) -> Self {
         let values = broker_config.values();
         let config = TransactionConfig {

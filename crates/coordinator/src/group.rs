@@ -23,6 +23,7 @@ mod instances;
 mod offset_expiry;
 mod offset_index;
 mod offsets;
+mod paces;
 mod pending_offsets;
 mod rebalance;
 mod reconcile;
@@ -66,6 +67,8 @@ use explain::{History, Observation};
 use offset_expiry::OffsetExpiry;
 use offset_index::OffsetIndex;
 use offsets::{CommitKind, PendingPolicy};
+use paces::Paces;
+pub use paces::{GroupPaces, Pace};
 use pending_offsets::{OffsetKey, PendingOffsets};
 pub use rebalance::{Completion as RebalanceCompletion, StaticMemberReplaced};
 pub use service::{GroupService, ServiceCompletion, ServiceEvent, ServiceResponse};
@@ -259,7 +262,7 @@ pub struct GroupCoordinator {
     timers: Timers,
     history: History,
     observation: Option<Observation>,
-    loaded_at: Option<TimestampMs>,
+    paces: Paces,
 }
 
 impl GroupCoordinator {
@@ -291,7 +294,13 @@ impl GroupCoordinator {
     }
 
     fn put_offset(&mut self, key: OffsetKey, value: Option<OffsetCommitValue>) {
-        let before = self.replicated.offset(&key).map(|value| value.topic_id);
+        let before = self.replicated.offset(&key);
+        match &value {
+            Some(value) if before.is_some_and(|before| before.offset == value.offset) => {}
+            Some(value) => self.paces.on_moved(&key, value.commit_timestamp),
+            None => self.paces.on_deleted(&key),
+        }
+        let before = before.map(|value| value.topic_id);
         self.offset_index.update(&key, before, value.as_ref().map(|value| value.topic_id));
         self.replicated.put_offset(key, value);
     }
@@ -366,7 +375,7 @@ impl Coordinator for GroupCoordinator {
             .iter()
             .map(|(group_id, stored)| (group_id.clone(), ClassicGroup::from_stored(group_id, stored)))
             .collect();
-        self.loaded_at = Some(now.wall_clock);
+        self.paces.is_loaded = true;
         self.observe_load(now);
         self.schedule_retention(now);
         self.restart_consumer_sessions(now);

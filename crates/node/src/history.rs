@@ -103,7 +103,12 @@ impl History {
         }
         let mut found = findings::find(&store, now_ms);
         drop(store);
-        found.extend(view.broker.iter().flat_map(|running| running.broker.group_lags.findings(now_ms)));
+        if let Some(running) = &view.broker {
+            let is_judged_here = |finding: &_| vltava_broker::history::is_judged_here(&running.broker, finding);
+            found.extend(running.broker.group_lags.findings(now_ms));
+            found.retain(is_judged_here);
+            self.ongoing.lock().retain(is_judged_here);
+        }
         let changes = self.ongoing.lock().update(found, now_ms);
         changes.into_iter().for_each(events::emit);
     }

@@ -119,3 +119,29 @@ def test_the_trouble_of_nodes_and_writers_is_named(new_cluster, tmp_path):
     assert {event["transactional_id"] for event in events if event["kind"] == "producers-fence-each-other"} == {"books"}
     blameless = r'partition (even|single|sticky)-|"payroll"|clock of client "(?!gateway-7)|either the clock'
     assert [line for line in said if re.search(blameless, line)] == []
+
+
+@pytest.mark.long
+@pytest.mark.timeout(400)
+def test_fencing_is_listed_once_after_its_coordinator_has_moved(make_cluster):
+    settings = {"transaction_state_log_num_partitions": "1", "auto_leader_rebalance_enable": "false"}
+    cluster = make_cluster(**REPLICATED, **settings)
+
+    def is_listed_only_by_the_coordinator() -> bool:
+        lines = [line for line in doctor.findings(cluster.bootstrap) if "fenced each other" in line]
+        return len(lines) == 1 and f" {cluster.leader('__transaction_state').node_id} reports" in lines[0]
+
+    with ExitStack() as cleanup:
+        site = Site(cluster, cleanup)
+        site.run("topics create readings --partitions 1")
+        transact(site, "books-blue", "books")
+        transact(site, "books-green", "books")
+        wait_for("the note", is_listed_only_by_the_coordinator, 180, interval=3)
+        old = cluster.leader("__transaction_state")
+        old.pause()
+        try:
+            cluster.wait_replaced(old, "__transaction_state")
+        finally:
+            old.resume()
+        wait_for("the next coordinator's note", is_listed_only_by_the_coordinator, 120, interval=3)
+    assert "producers-fence-each-other has ended" not in old.log_text()

@@ -13,7 +13,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 
 from harness.commands import run_vltava, vltava
 from harness.incidents import Site, assigned
-from harness.processes import wait_for
+from harness.processes import REPLICATED, wait_for
 
 PARTITIONS = 3
 #: The trouble of `indexer` begins this much later than that of the others.
@@ -21,13 +21,15 @@ COMMITTING_SECONDS = 30
 #: By group: the kind of its event, and what the doctor's note says.
 CAUSES = {
     "ledger": ("consumer-stuck", r'offset 5 of payments-1 .* member .*client "ledger-0".* again and again'),
-    "parser": ("consumer-stuck", r'offset 0 of payments-2 .* member .*client "parser-0".* serves its other partitions'),
+    "parser": ("consumer-stuck", r'(offset 0|first record) of payments-2 .*client "parser-0".* serves its other'),
     "crasher": ("consumer-stuck", r'offset 2 of receipts-0 .*client "crasher-0".* again and again'),
     "ranker": ("group-falling-behind", r'on views since [\d:]+ UTC.* client "storefront" .* writes 100 %'),
     "mailer": ("consumer-not-committing", r'client "mailer-0" .* goes on reading payments'),
     "indexer": ("consumer-not-committing", r'member .*client "indexer-0".* goes on reading payments'),
     "invoicing": ("group-skipped-records", r'"biller" .* skipped 30 records .* billing .* orders-0 from 10 to 39'),
 }
+#: The groups that a new coordinator names again. It cannot know a client that is no member and commits nothing.
+INHERITED = CAUSES.keys() - {"mailer", "invoicing"}
 
 
 def join(site: Site, group: str, topic: str, **settings: object) -> Consumer:
@@ -122,13 +124,15 @@ def behave(site: Site) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.timeout(600)
-def test_the_trouble_of_groups_is_named(cluster):
+@pytest.mark.timeout(800)
+def test_the_trouble_of_groups_is_named_also_by_the_next_coordinator(make_cluster):
+    cluster = make_cluster(**REPLICATED, offsets_topic_num_partitions="1", auto_leader_rebalance_enable="false")
     notes: dict[str, dict[str, str]] = {}
 
     def are_named(groups: set[str]) -> bool:
+        coordinator = cluster.leader("__consumer_offsets").node_id
         for row in json.loads(vltava(cluster, "doctor", "-o", "json", code=None)):
-            if group := re.search(r"reports that .*?group (\S+)", row["problem"]):
+            if group := re.search(rf"\b{coordinator} reports that .*?group (\S+)", row["problem"]):
                 notes[group[1]] = row
         return notes.keys() >= groups
 
@@ -153,21 +157,35 @@ def test_the_trouble_of_groups_is_named(cluster):
             wait_for("the notes", lambda: are_named(CAUSES.keys() - {"indexer"}), 180, interval=5)
             left = deadline + COMMITTING_SECONDS - time.monotonic()
             wait_for("the last note", lambda: are_named({"indexer"}), left, interval=5)
+            first_notes = dict(notes)
+            old = cluster.leader("__consumer_offsets")
+            old.pause()
+            try:
+                cluster.wait_replaced(old, "__consumer_offsets")
+            finally:
+                old.resume()
+            for group in INHERITED:
+                del notes[group]
+            wait_for("the notes of the next coordinator", lambda: are_named(INHERITED), 180, interval=5)
+            assert f"{old.node_id} reports that group" not in vltava(cluster, "doctor", "-o", "json", code=None)
+            events = json.loads(vltava(cluster, "events", "--kind", "group", "-o", "json", "--limit", 10_000))
         finally:
             print(*(f"{row['problem']}\n{row['command']}" for row in notes.values()), sep="\n")
 
-    events = json.loads(vltava(cluster, "events", "--kind", "group", "-o", "json", "--limit", 10_000))
     kinds = {kind for kind, _ in CAUSES.values()}
     found = [(event["group"], event["kind"]) for event in events if event["kind"] in kinds]
-    assert sorted(found) == sorted((group, kind) for group, (kind, _) in CAUSES.items())
+    assert sorted(found) == sorted((group, CAUSES[group][0]) for group in [*CAUSES, *INHERITED])
+    assert [event for event in events if event["kind"] == "finding-ended" and event.get("group")] == []
     printed = {}
     for group, (_, text) in CAUSES.items():
-        assert notes[group]["severity"] == "note" and re.search(text, notes[group]["problem"]), notes[group]
-        printed[group] = [run_vltava(*shlex.split(line)[1:]).stdout for line in notes[group]["command"].splitlines()]
+        for note in (first_notes[group], notes[group]):
+            assert note["severity"] == "note" and re.search(text, note["problem"]), note
+        commands = first_notes[group]["command"].splitlines()
+        printed[group] = [run_vltava(*shlex.split(line)[1:]).stdout for line in commands]
     assert "payment-5" in printed["ledger"][0] and "poison" in printed["crasher"][0]
     assert cluster.committed("ledger")["payments", 1][0] == 5
     for group in ("ledger", "parser", "crasher"):
-        run_vltava(*shlex.split(notes[group]["command"].splitlines()[1])[1:], "--execute")
+        run_vltava(*shlex.split(first_notes[group]["command"].splitlines()[1])[1:], "--execute")
     assert cluster.committed("ledger")["payments", 1][0] == 6
     assert cluster.committed("parser")["payments", 2][0] == 1
     assert cluster.committed("crasher")["receipts", 0][0] == 3

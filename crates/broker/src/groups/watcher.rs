@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use vltava_coordinator::group::Consumption;
 use vltava_history::Client;
 use vltava_history::findings::Finding;
-use vltava_history::findings::groups::{Consumer, Observation, Partition, Position, StoppedGroup, Visit, Watch};
+use vltava_history::findings::groups::{Consumer, Observation, Pace, Partition, Position, StoppedGroup, Visit, Watch};
 use vltava_host::{clock, task};
 use vltava_metadata::ClusterImage;
 use vltava_types::{TimestampMs, TopicId, TopicPartition};
@@ -60,6 +60,15 @@ impl Watcher {
     /// As [`Watch::consumed`].
     pub fn consumed(&self) -> Vec<(String, u64)> {
         self.watch.lock().consumed().map(|(group_id, consumed)| (group_id.to_owned(), consumed)).collect()
+    }
+
+    /// As [`Watch::lags_without_offsets`].
+    pub fn lags_without_offsets(&self) -> BTreeMap<(String, String), i64> {
+        self.watch.lock().lags_without_offsets()
+    }
+
+    pub fn follows(&self, group_id: &str) -> bool {
+        self.watch.lock().follows(group_id)
     }
 
     pub(super) fn stopped_groups(&self, topics: &[String]) -> Vec<StoppedGroup> {
@@ -128,7 +137,7 @@ fn observations(
             has_members: group.has_members,
             has_had_members: group.has_had_members,
             is_streams: group.is_streams,
-            is_inherited: group.is_inherited,
+            is_inherited: !group.paces.is_empty(),
             partitions: positions(group, lags, &mut names, now),
             visits: visits.remove(&group.group_id).unwrap_or_default(),
         }
@@ -152,11 +161,16 @@ fn positions(
             committed.offset.value() >= 0 && (committed.topic_id.is_zero() || committed.topic_id == topic_id);
         let partition = names.of(TopicPartition { topic_id, partition: committed.partition });
         let Some(partition) = partition.filter(|_| is_valid) else { continue };
+        let pace = group.paces.get(&committed.topic).and_then(|paces| paces.get(&committed.partition));
         let position = Position {
             committed: Some(committed.offset.value()),
             end: lag.map(|lag| lag.high_watermark().value()),
             age_ms: lag.and_then(|lag| lag.seconds(now)).map(|seconds| (seconds * 1000.0) as i64),
             member: None,
+            pace: pace.map(|pace| Pace {
+                still_ms: now.value().saturating_sub(pace.moved_at().value()).max(0),
+                interval_ms: pace.interval_ms(),
+            }),
         };
         positions.insert(partition, position);
     }

@@ -31,12 +31,18 @@ impl Groups {
             let age_ms = if lag.records == 0 { Some(0.0) } else { lag.age_ms.map(|age_ms| age_ms as f64) };
             Some((group_id.as_str(), image.topic_name(*topic_id)?, lag.records, age_ms))
         });
+        let without_offsets = broker.group_lags.watcher.lags_without_offsets();
+        let of_members = without_offsets.iter().map(|((id, topic), lag)| (id.as_str(), topic.as_str(), *lag, None));
         let mut lags = BTreeMap::<&str, Lag>::new();
-        for (group_id, topic, records, age_ms) in of_groups.chain(of_queues) {
-            samples.push(GROUP_TOPIC_LAG, Subject::group(group_id).with_topic(topic), records as f64);
+        let mut by_topic = BTreeMap::<(&str, &str), f64>::new();
+        for (group_id, topic, records, age_ms) in of_groups.chain(of_queues).chain(of_members) {
+            *by_topic.entry((group_id, topic)).or_default() += records as f64;
             let lag = lags.entry(group_id).or_default();
             lag.records += records as f64;
             lag.age_ms = lag.age_ms.into_iter().chain(age_ms).reduce(f64::max);
+        }
+        for ((group_id, topic), records) in by_topic {
+            samples.push_with(GROUP_TOPIC_LAG, records, || Subject::group(group_id).with_topic(topic));
         }
         for (group_id, consumed) in broker.group_lags.watcher.consumed() {
             let growth = self.consumed.growth_if_known(&group_id, consumed);

@@ -34,9 +34,10 @@ pub(crate) struct Producers {
 
 #[derive(Debug, Default)]
 struct Transactional {
-    holders: BTreeMap<String, Holder>,
-    /// By transactional id, and the client that took it.
-    takeovers: BTreeMap<(String, Client), u64>,
+    /// The label of a subject is the transactional id, and its partition is that of `__transaction_state`.
+    holders: BTreeMap<Subject, Holder>,
+    /// The same subjects, each with the client that took the id.
+    takeovers: BTreeMap<Subject, u64>,
 }
 
 /// The last producer that has started with a transactional id.
@@ -58,9 +59,11 @@ impl Producers {
 
     /// Call it when a new producer has got the transactional id.
     pub(crate) fn on_started(&self, context: &AccessContext<'_>, transactional_id: &str) {
-        if let Some(connection) = context.meter.shared_tally() {
-            self.transactional.lock().on_started(printable(transactional_id), client(context), &connection);
-        }
+        let Some(connection) = context.meter.shared_tally() else { return };
+        let Some(partition) = context.broker.transactions.partition_of(transactional_id) else { return };
+        let node = Subject::node(context.broker.node_id.value());
+        let id = node.with_partition(partition.value()).with_label(printable(transactional_id));
+        self.transactional.lock().on_started(id, client(context), &connection);
     }
 
     #[cold]
@@ -86,20 +89,20 @@ impl Producers {
 impl Transactional {
     /// A takeover fences a producer that is still connected. A failover does that once, so only those count that
     /// follow another.
-    fn on_started(&mut self, id: String, client: Client, connection: &Arc<Tally>) {
+    fn on_started(&mut self, id: Subject, client: Client, connection: &Arc<Tally>) {
         let connection = Arc::downgrade(connection);
         let previous = self.holders.remove(&id);
         let fenced = previous.filter(|it| it.connection.strong_count() > 0 && !it.connection.ptr_eq(&connection));
         let has_taken_over = fenced.is_some();
         if fenced.is_some_and(|fenced| fenced.has_taken_over) && self.takeovers.len() < MAX_PER_ROUND {
-            *self.takeovers.entry((id.clone(), client)).or_default() += 1;
+            *self.takeovers.entry(id.clone().with_client(client)).or_default() += 1;
         }
         if self.holders.len() < MAX_HOLDERS {
             self.holders.insert(id, Holder { connection, has_taken_over });
         }
     }
 
-    fn end_round(&mut self) -> BTreeMap<(String, Client), u64> {
+    fn end_round(&mut self) -> BTreeMap<Subject, u64> {
         self.holders.retain(|_, holder| holder.connection.strong_count() > 0);
         std::mem::take(&mut self.takeovers)
     }
@@ -116,11 +119,11 @@ pub(super) fn sample(broker: &Broker, samples: &mut Samples) {
         samples.push(metrics::WRITER_CLOCK_AHEAD_MS, writer, ahead_ms as f64);
     }
     let is_compared = broker.image().brokers.len() > 1 && !broker.replicas.clock().is_unchecked();
-    samples.push(metrics::NODE_CLOCK_COMPARED, node.clone(), f64::from(is_compared));
+    samples.push(metrics::NODE_CLOCK_COMPARED, node, f64::from(is_compared));
 
     let takeovers = producers.transactional.lock().end_round();
-    for ((id, client), count) in takeovers {
-        samples.push(metrics::PRODUCER_TAKEOVERS, node.clone().with_client(client).with_label(id), count as f64);
+    for (subject, count) in takeovers {
+        samples.push(metrics::PRODUCER_TAKEOVERS, subject, count as f64);
     }
 }
 
@@ -147,9 +150,10 @@ mod tests {
             }
             connections.insert(step, Arc::<Tally>::default());
             let client = Client { client_id: step.to_string(), ..Client::default() };
-            transactional.on_started("id".to_owned(), client, &connections[&step]);
+            transactional.on_started(Subject::default(), client, &connections[&step]);
         }
-        transactional.end_round().iter().map(|((_, client), count)| format!("{}{count}", client.client_id)).collect()
+        let takeovers = transactional.end_round().into_iter();
+        takeovers.map(|(subject, count)| format!("{}{count}", subject.client.unwrap().client_id)).collect()
     }
 
     #[test]

@@ -6,6 +6,7 @@ use vltava_types::{TimestampMs, TopicPartition};
 
 use super::classic::ClassicGroup;
 use super::consumer::assigned_partitions;
+use super::paces::GroupPaces;
 use super::{CommittedOffset, GroupCoordinator, Topics};
 
 /// The assignor of Kafka Streams in a classic group.
@@ -28,8 +29,8 @@ pub struct Consumption {
     pub has_had_members: bool,
     /// Whether it is an application of Kafka Streams, with either protocol.
     pub is_streams: bool,
-    /// Whether one of its offsets was committed before this coordinator took over.
-    pub is_inherited: bool,
+    /// Of the offsets that it had before this coordinator took over.
+    pub paces: GroupPaces,
 }
 
 /// A member, and the partitions that it may be consuming.
@@ -78,7 +79,7 @@ impl GroupCoordinator {
                 || self.epoch_group(group_id).is_some(),
             is_streams: classic.is_some_and(|group| group.protocol_name.as_deref() == Some(STREAMS_PROTOCOL))
                 || self.streams_group(group_id).is_some(),
-            is_inherited: values.clone().any(|value| Some(value.commit_timestamp) < self.loaded_at),
+            paces: self.paces.of(group_id),
             last_commit: values.map(|value| value.commit_timestamp).max(),
             offsets: self.offsets_of(group_id).collect(),
             unsubscribed_topics: unsubscribed.cloned().collect(),

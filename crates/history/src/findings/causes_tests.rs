@@ -204,9 +204,19 @@ fn a_producer_is_blamed_only_if_another_clock_agrees_with_the_node() {
 fn producers_that_fence_each_other_are_both_named() {
     let found = events(4, |round, samples| takeover(samples, if round % 2 == 0 { "a" } else { "bb" }));
     let text = "2: client \"a\" at 10.0.0.1 and client \"bb\" at 10.0.0.2 share a transactional id, and have fenced each \
-                other 3 times within 3 min: books";
+                other 3 times since 08:00:00 UTC: books";
     assert_eq!(found, [text]);
     assert!(events(4, |_, samples| takeover(samples, "a"))[0].starts_with("2: two producers of client \"a\""));
+}
+
+#[test]
+fn slow_fencing_ends_only_after_its_last_takeover() {
+    let found = events(120, |round, samples| {
+        if [0, 1, 2, 17, 32, 47].contains(&round) {
+            takeover(samples, "a");
+        }
+    });
+    assert_eq!(Vec::from_iter(found.iter().filter_map(|event| event.split(':').next())), ["2", "67"]);
 }
 
 #[test]

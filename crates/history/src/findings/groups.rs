@@ -5,6 +5,8 @@
 //! is known to the partitions' leaders. So each round has two steps: [`Watch::observe`] takes the offsets and returns
 //! [`Questions`] about the suspicious ones, and [`Watch::learn`] takes the other brokers' [`Answers`].
 //!
+//! A coordinator that takes over a group gets each offset's [`Pace`] from its log, and gathers the rest again.
+//!
 //! A Fetch request names no group. A connection counts as a group's if it has the client id and the address of a member.
 //! Where several connections fit and disagree, nothing is reported.
 //!
@@ -92,6 +94,17 @@ pub struct Position {
     /// The age of the first record after the offset, by its timestamp.
     pub age_ms: Option<i64>,
     pub member: Option<Arc<Consumer>>,
+    /// Only if the offset was committed to an earlier coordinator too.
+    pub pace: Option<Pace>,
+}
+
+/// What the log of commits says about an offset.
+#[derive(Clone, Copy, Debug)]
+pub struct Pace {
+    /// The time since it last moved.
+    pub still_ms: i64,
+    /// The longest recent time between two moves, if the log has enough of them.
+    pub interval_ms: Option<i64>,
 }
 
 /// A request that shows a client at work for a group, however briefly.
@@ -245,6 +258,25 @@ impl Watch {
             findings.push(Finding::new(LEFT_OUT, Subject::default(), text, fix).with_detail("groups", self.left_out));
         }
         findings
+    }
+
+    #[must_use]
+    pub fn follows(&self, group_id: &str) -> bool {
+        self.groups.contains_key(group_id)
+    }
+
+    /// By group and topic, the records that wait for members in partitions without a committed offset.
+    #[must_use]
+    pub fn lags_without_offsets(&self) -> BTreeMap<(String, String), i64> {
+        let mut lags = BTreeMap::new();
+        for (group_id, group) in &self.groups {
+            for (partition, progress) in group.partitions.iter().filter(|(_, it)| it.member().is_some()) {
+                if let Some(lag) = progress.stall.as_ref().and_then(|stall| stall.lag_without_offset) {
+                    *lags.entry((group_id.clone(), partition.topic.to_string())).or_default() += lag;
+                }
+            }
+        }
+        lags
     }
 
     #[must_use]

@@ -64,6 +64,13 @@ impl Ongoing {
         events
     }
 
+    /// Drops the other findings without an event. It is for those that this node can no longer observe.
+    pub fn retain(&mut self, is_kept: impl Fn(&Finding) -> bool) {
+        for episodes in self.by_kind.values_mut() {
+            episodes.retain(|_, episode| is_kept(&episode.finding));
+        }
+    }
+
     /// The doctor's warnings, or its notes. A finding whose names the user may not see is only counted.
     pub fn problems(&self, is_warning: bool, may_describe: impl Fn(&Subject) -> bool) -> Vec<Problem> {
         let mut problems = vec![];
@@ -145,6 +152,15 @@ mod tests {
             assert_eq!(ongoing.problems(false, |_| true).len(), usize::from(round < 7));
         }
         assert_eq!(messages, ["0: g is stuck", "7: tested has ended, after 50 s"]);
+    }
+
+    #[test]
+    fn a_finding_that_has_moved_to_another_node_has_no_end() {
+        let mut ongoing = Ongoing::default();
+        ongoing.update(vec![finding("moved"), finding("over")], 0);
+        ongoing.retain(|finding| finding.subject != Subject::group("moved"));
+        let events = (1..5).flat_map(|round| ongoing.update(vec![], round * 10_000));
+        assert_eq!(Vec::from_iter(events.filter_map(|event| event.group)), ["over"]);
     }
 
     #[test]

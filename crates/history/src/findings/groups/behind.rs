@@ -231,7 +231,7 @@ fn is_too_slow(trend: &Trend, partitions: &[&Progress], now_ms: i64) -> bool {
     let growth = trend.high.deficit - trend.base.deficit;
     let length_ms = now_ms - trend.base.at_ms;
     let is_moving = |progress: &&&Progress| progress.moved_ms >= Some(now_ms - length_ms / 2);
-    let moving_lag: i64 = partitions.iter().filter(is_moving).map(|progress| progress.lag()).sum();
+    let moving_lag: i64 = partitions.iter().filter(is_moving).map(|progress| progress.trough).sum();
     let moving_share = partitions.iter().filter(is_moving).count() as f64 / partitions.len() as f64;
     let is_backfill = partitions.iter().any(|progress| progress.age_ms > Some(length_ms + BACKFILL_AGE_MS));
     moving_lag > 0 && moving_lag as f64 >= growth as f64 * moving_share / 2.0 && !is_backfill

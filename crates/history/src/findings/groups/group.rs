@@ -59,7 +59,7 @@ impl Group {
         });
         for partition in observation.partitions.keys() {
             if !self.partitions.contains_key(partition) {
-                self.partitions.insert(partition.clone(), Progress::new(observation.is_inherited));
+                self.partitions.insert(partition.clone(), Progress::default());
             }
         }
         let mut steps = BTreeMap::<Option<String>, Step>::new();
@@ -93,8 +93,7 @@ impl Group {
         let workers = if visits.is_empty() { BTreeSet::new() } else { self.workers() };
         visits.retain(|it| observation.partitions.contains_key(&it.partition) || workers.contains(&it.consumer.client));
         for visit in visits {
-            let progress = self.partitions.entry(visit.partition.clone());
-            let progress = progress.or_insert_with(|| Progress::new(observation.is_inherited));
+            let progress = self.partitions.entry(visit.partition.clone()).or_default();
             if is_new && visit.kind == VisitKind::FoundNoOffset {
                 progress.on_start(visit.at_ms);
             }

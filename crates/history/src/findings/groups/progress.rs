@@ -8,6 +8,9 @@ use super::{Consumer, Position, Question, Reads, Visit, VisitKind};
 /// An offset may stand still this long, however promptly its group has committed before.
 pub(super) const MIN_PATIENCE_MS: i64 = 100_000;
 
+/// How long a consumer may read without a commit while it is unknown how often it usually commits.
+pub(super) const UNKNOWN_HABITS_MS: i64 = 2 * 60 * 60_000;
+
 /// The leader is asked about an offset that has stood still this long, which is more than automatic commits take.
 const SUSPICIOUS_MS: i64 = 12_000;
 
@@ -35,12 +38,17 @@ pub(super) struct Progress {
     pub visited_ms: Option<i64>,
     pub asked_ms: Option<i64>,
     pub moved_ms: Option<i64>,
+    /// The lag just after that move.
+    pub trough: i64,
     /// The group has committed a record that was written after this time.
     pub served_ms: Option<i64>,
     pub stall: Option<Box<Stall>>,
     pub start: Start,
-    /// Whether the group's habits were shown to another coordinator.
-    pub is_inherited: bool,
+    /// How long its offset may stand still, by its commits to earlier coordinators. Their intervals include times
+    /// without records, so this only counts until its habits are known here.
+    pub inherited_patience_ms: Option<i64>,
+    /// When the offset last moved, if that was before it was first observed.
+    inherited_move_ms: Option<i64>,
     advances: u8,
     /// The last record of the log was written after this time.
     written_ms: Option<i64>,
@@ -97,10 +105,6 @@ struct Wait {
 }
 
 impl Progress {
-    pub fn new(is_inherited: bool) -> Self {
-        Self { is_inherited, ..Self::default() }
-    }
-
     pub fn member(&self) -> Option<&Arc<Consumer>> {
         self.consumer.as_ref().filter(|_| self.role == Role::Member)
     }
@@ -164,10 +168,17 @@ impl Progress {
         if let Some((committed, previous)) = position.committed.zip(self.committed) {
             change.consumed = committed - previous;
         }
+        if let Some(pace) = position.pace.filter(|_| self.committed.is_none()) {
+            self.inherited_move_ms = Some(now_ms - pace.still_ms);
+            self.inherited_patience_ms = pace.interval_ms.map(|ms| ms.saturating_mul(3).min(UNKNOWN_HABITS_MS));
+        }
         if position.committed != self.committed {
             self.on_moved(position.committed, now_ms);
         }
         self.end = position.end.or(self.end);
+        if change.consumed != 0 {
+            self.trough = self.lag();
+        }
         self.age_ms = position.age_ms;
         match position.member {
             Some(member) if self.member() != Some(&member) => self.set_consumer(member, Role::Member),
@@ -180,7 +191,11 @@ impl Progress {
         if !may_wait {
             self.stall = None;
         } else if self.consumer.is_some() || !has_had_members {
-            let stall = self.stall.get_or_insert_with(|| Box::new(Stall::new(now_ms)));
+            let stall = self.stall.get_or_insert_with(|| {
+                let inherited = self.inherited_move_ms.zip(self.age_ms);
+                let since_ms = inherited.map_or(now_ms, |(moved_ms, age_ms)| moved_ms.max(now_ms - age_ms));
+                Box::new(Stall::new(since_ms, now_ms))
+            });
             if has_had_members && self.role == Role::Visitor {
                 stall.attended_ms = now_ms;
             }
@@ -209,7 +224,12 @@ impl Progress {
         if let Start::Awaited(at_ms) = self.start {
             self.find_start(at_ms, reads, now_ms);
         }
-        let Some(reads) = reads else { return };
+        let Some(reads) = reads else {
+            if let Some(stall) = &mut self.stall {
+                stall.on_no_answer(now_ms);
+            }
+            return;
+        };
         if !reads.readers.is_empty() {
             self.worker = Some(Arc::clone(&question.consumer));
         } else if self.worker.is_some() {
@@ -242,7 +262,7 @@ impl Progress {
     fn set_role(&mut self, role: Role) {
         self.role = role;
         if let Some(stall) = &mut self.stall {
-            stall.forget_pending();
+            stall.on_other_consumer();
         }
     }
 
@@ -256,6 +276,7 @@ impl Progress {
         }
         if self.committed.is_some() {
             self.moved_ms = Some(now_ms);
+            self.inherited_move_ms = None;
             self.advances = self.advances.saturating_add(u8::from(has_advanced));
         }
         if matches!(self.start, Start::At { offset, .. } if committed < Some(offset)) {

@@ -6,33 +6,34 @@ use vltava_types::event::{Category, EventKind};
 
 use super::group::Group;
 use super::progress::{MIN_PATIENCE_MS, Progress};
-use super::stall::Stall;
-use super::uncommitted::UNKNOWN_HABITS_MS;
+use super::stall::{MIN_FETCHES, Stall};
 use super::{Consumer, Partition, command, duration};
 use crate::Subject;
 use crate::findings::Finding;
 
 const STUCK: EventKind = EventKind::info("consumer-stuck", Category::Group);
 
-/// A restart or a rebalance fetches a record once more. This many fetches are a loop.
-const MIN_FETCHES: i64 = 4;
-
-/// A loop lasts at least this long, and may pause for as long.
-const MIN_LOOP_MS: i64 = 60_000;
+/// No job or cache reads a whole topic again this often.
+const MAX_RETRY_INTERVAL_MS: i64 = 15_000;
 
 /// A member that resumes needs this long to get to each of its partitions.
 const MIN_OVERTAKEN_MS: i64 = 20_000;
 
-/// How long a partition may wait if an earlier coordinator may have known that its records take long.
-const INHERITED_PATIENCE_MS: i64 = 15 * 60_000;
-
 /// A finding names this many further partitions.
 const MAX_NAMED: usize = 3;
+
+const FIX: &str = "The application probably fails on this record, or on a later one that it retries with it. `vltava \
+                   consume` shows the record. Skip it only if the application's log names this offset, because the group \
+                   then never processes it: stop the group's consumers, and add --execute to `vltava groups reset`.";
+
+const FIX_WITHOUT_OFFSET: &str = "The application probably fails on the first record that it has read in this partition. \
+                                  Look for the offset in its log. After a restart of the consumer, this finding names it.";
 
 struct Stuck<'a> {
     partition: &'a Partition,
     consumer: &'a Consumer,
-    offset: i64,
+    /// Unknown without a committed offset, if the leader has not seen the consumer begin.
+    offset: Option<i64>,
     since_ms: i64,
     is_looping: bool,
 }
@@ -69,16 +70,11 @@ fn judge<'a>(group: &Group, partition: &'a Partition, progress: &'a Progress, no
         Some(_) => stall.since_ms,
         None => stall.refetches.map(|refetches| refetches.first_ms).or(stall.pending_ms)?,
     };
-    Some(Stuck { partition, consumer, offset: stall.record_offset(progress.committed)?, since_ms, is_looping })
+    Some(Stuck { partition, consumer, offset: stall.record_offset(progress.committed), since_ms, is_looping })
 }
 
 fn is_looping(stall: &Stall, now_ms: i64) -> bool {
-    let Some(refetches) = stall.refetches.filter(|refetches| refetches.count >= MIN_FETCHES) else { return false };
-    let length_ms = refetches.last_ms - refetches.first_ms;
-    let longest_pause_ms = MIN_LOOP_MS.max(3 * length_ms / (refetches.count - 1));
-    length_ms >= MIN_LOOP_MS
-        && now_ms - refetches.last_ms <= longest_pause_ms
-        && now_ms - stall.since_ms >= MIN_PATIENCE_MS
+    stall.refetches.is_some_and(|refetches| refetches.are_loop(now_ms)) && now_ms - stall.since_ms >= MIN_PATIENCE_MS
 }
 
 /// Jobs and caches read a topic again and again, and commit nothing. They read all its partitions, and to the end.
@@ -90,15 +86,14 @@ fn may_be_replay(group: &Group, partition: &Partition, progress: &Progress) -> b
         let is_read_once = refetches(other).is_some_and(|it| it.count == 1 && it.first_ms <= own.first_ms);
         other.worker == progress.worker && (other.committed.is_some() || is_read_once)
     });
-    own.short_runs < MIN_FETCHES && !has_ordinary_sibling
+    own.interval_ms() > MAX_RETRY_INTERVAL_MS && own.short_runs < MIN_FETCHES && !has_ordinary_sibling
 }
 
 fn is_passed_over(progress: &Progress, stall: &Stall, now_ms: i64) -> bool {
     let Some((pending_ms, overtaken_ms)) = stall.pending_ms.zip(stall.overtaken_ms) else { return false };
     let mut patience_ms = progress.patience_ms();
-    if progress.is_inherited && !progress.has_known_habits() {
-        let is_reading_on = stall.reading.is_some_and(|reading| reading.since_ms < reading.advanced_ms);
-        patience_ms = patience_ms.max(if is_reading_on { UNKNOWN_HABITS_MS } else { INHERITED_PATIENCE_MS });
+    if !progress.has_known_habits() {
+        patience_ms = patience_ms.max(progress.inherited_patience_ms.unwrap_or(0));
     }
     now_ms - pending_ms >= patience_ms && now_ms - overtaken_ms >= MIN_OVERTAKEN_MS
 }
@@ -107,27 +102,34 @@ fn word(group_id: &str, stuck: &Stuck<'_>, others: &[Stuck<'_>], now_ms: i64) ->
     let Stuck { partition: Partition { topic, index }, consumer, offset, .. } = stuck;
     let sign = if stuck.is_looping { "fetches that record again and again" } else { "serves its other partitions" };
     let mut text = format!(
-        "group {group_id} has been stuck at offset {offset} of {topic}-{index} for {}, while {consumer} {sign}",
+        "group {group_id} has been stuck at {} of {topic}-{index} for {}, while {consumer} {sign}",
+        place(*offset),
         duration(now_ms - stuck.since_ms)
     );
     if !others.is_empty() {
-        let named = others.iter().take(MAX_NAMED).map(|it| format!("{topic}-{} at {}", it.partition.index, it.offset));
+        let named =
+            others.iter().take(MAX_NAMED).map(|it| format!("{topic}-{} at {}", it.partition.index, place(it.offset)));
         text += &format!("; also stuck: {}", Vec::from_iter(named).join(", "));
     }
     if others.len() > MAX_NAMED {
         text += &format!(" and {} more", others.len() - MAX_NAMED);
     }
-    let fix = "The application probably fails on this record, or on a later one that it retries with it. `vltava consume` \
-               shows the record. Skip it only if the application's log names this offset, because the group then never \
-               processes it: stop the group's consumers, and add --execute to `vltava groups reset`.";
-    let show = [format!("--partition={index}"), format!("--from={offset}"), "--max=1".to_owned()];
-    let skip = [format!("--topic={topic}:{index}"), format!("--to={}", offset + 1)];
-    let commands = vec![command(&["consume"], &show, topic), command(&["groups", "reset"], &skip, group_id)];
     let subject = Subject::group(group_id).with_topic(topic).with_partition(*index);
-    let finding = Finding { commands, ..Finding::new(STUCK, subject, text, fix) };
-    let finding = finding.with_detail("offset", offset).with_detail("client_id", &consumer.client.client_id);
-    match &consumer.member_id {
-        Some(member_id) => finding.with_detail("member", member_id),
-        None => finding,
+    let mut finding = match offset {
+        Some(offset) => {
+            let show = [format!("--partition={index}"), format!("--from={offset}"), "--max=1".to_owned()];
+            let skip = [format!("--topic={topic}:{index}"), format!("--to={}", offset + 1)];
+            let commands = vec![command(&["consume"], &show, topic), command(&["groups", "reset"], &skip, group_id)];
+            Finding { commands, ..Finding::new(STUCK, subject, text, FIX) }.with_detail("offset", offset)
+        }
+        None => Finding::new(STUCK, subject, text, FIX_WITHOUT_OFFSET),
+    };
+    if let Some(member_id) = &consumer.member_id {
+        finding = finding.with_detail("member", member_id);
     }
+    finding.with_detail("client_id", &consumer.client.client_id)
+}
+
+fn place(offset: Option<i64>) -> String {
+    offset.map_or_else(|| "its first record".to_owned(), |offset| format!("offset {offset}"))
 }

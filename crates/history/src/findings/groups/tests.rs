@@ -45,6 +45,9 @@ struct Log {
     committed: Option<i64>,
     /// The consumer's connection is the last one.
     readers: Vec<Reader>,
+    /// The offsets that the log of commits has, each with the time of its first commit.
+    moves: Vec<(Option<i64>, i64)>,
+    is_offline: bool,
 }
 
 #[derive(Default)]
@@ -156,10 +159,16 @@ impl App {
 
     fn observation(&mut self) -> Observation {
         let member = self.is_member.then(|| self.consumer(true));
+        for log in &mut self.logs {
+            if log.committed != log.moves.last().and_then(|(offset, _)| *offset) {
+                log.moves.push((log.committed, self.now_ms));
+            }
+        }
         let known = self.logs.iter().enumerate().filter(|(_, log)| log.committed.is_some() || member.is_some());
         let partitions = known.map(|(index, log)| {
             let (committed, end) = (log.committed, log.committed.and(Some(log.end)));
-            (partition(index), Position { committed, end, age_ms: Some(self.age_ms), member: member.clone() })
+            let pace = log.pace(self.now_ms).filter(|_| self.is_inherited);
+            (partition(index), Position { committed, end, age_ms: Some(self.age_ms), member: member.clone(), pace })
         });
         Observation {
             group_id: self.group_id.clone(),
@@ -170,6 +179,14 @@ impl App {
             partitions: partitions.collect(),
             visits: std::mem::take(&mut self.visits),
         }
+    }
+}
+
+impl Log {
+    fn pace(&self, now_ms: i64) -> Option<Pace> {
+        let intervals = self.moves.windows(2).rev().take(8).map(|pair| pair[1].1 - pair[0].1);
+        let interval_ms = intervals.max().filter(|_| self.moves.len() > 2);
+        Some(Pace { still_ms: now_ms - self.moves.last()?.1, interval_ms })
     }
 }
 
@@ -207,7 +224,7 @@ impl Cluster {
             let log = &app.logs[question.partition.index as usize];
             let readers =
                 if question.consumer.client.client_id == app.client_id { log.readers.clone() } else { vec![] };
-            Reads { readable_end: log.end - log.hidden, readers, ..Reads::default() }
+            (!log.is_offline).then(|| Reads { readable_end: log.end - log.hidden, readers, ..Reads::default() })
         });
         let writers = questions.written_topics.iter().flat_map(|topic| {
             [("shop", 30.0), ("cron", 40.0), ("shop", 30.0)].map(|(id, records_per_second)| {
@@ -217,7 +234,7 @@ impl Cluster {
         });
         let topics = Vec::from_iter(questions.abandoned_topics.iter().map(ToString::to_string));
         Answers {
-            partitions: BTreeMap::from_iter(partitions.enumerate()),
+            partitions: BTreeMap::from_iter(partitions.enumerate().filter_map(|(index, reads)| Some((index, reads?)))),
             writers: writers.collect(),
             stopped_groups: self.watch.stopped_groups(&topics, self.now_ms),
             is_partial: false,
@@ -296,7 +313,10 @@ fn a_consumer_that_keeps_crashing_between_two_polls_is_stuck() {
                 app.export(0);
             }
         });
-        assert_names(&finding, &["offset 3000 of t-0", r#"client "app""#, "again and again; also stuck: t-1 at 3000"]);
+        assert_names(
+            &finding,
+            &["offset 3000 of t-0", r#"client "app""#, "again and again; also stuck: t-1 at offset 3000"],
+        );
     }
 }
 
@@ -418,6 +438,103 @@ fn a_member_may_be_stuck_on_its_first_record() {
             }
         });
         assert_names(&finding, &["offset 0 of t-1", sign]);
+    }
+}
+
+#[test]
+fn a_consumer_without_offsets_that_retries_a_small_topic_at_once_is_stuck_and_lags() {
+    let mut cluster = Cluster::default();
+    cluster.start("g", "app", |app, clock| {
+        if clock.is_first() {
+            app.write(20);
+            app.join(0);
+        }
+        (0..PARTITIONS).for_each(|index| app.seek(index, 0));
+        app.fetch_all();
+    });
+    cluster.start("never-commits", "reader", |app, clock| {
+        join_and_write(app, clock);
+        app.fetch_all();
+    });
+    let findings = cluster.run(160 * SECOND).pop().unwrap();
+    assert_eq!(findings.len(), 1);
+    assert_names(&findings[0], &["group g", "offset 0 of t-0"]);
+    assert_eq!(Vec::from_iter(cluster.watch.lags_without_offsets().into_values()), [40, 0]);
+}
+
+#[test]
+fn a_member_is_stuck_on_its_first_record_even_if_the_leader_has_not_seen_it_fetch() {
+    let mut cluster = Cluster::default();
+    cluster.start("g", "app", |app, clock| {
+        join_and_write(app, clock);
+        app.logs[1].readers.clear();
+        app.consume(0, i64::MAX);
+    });
+    let findings = cluster.run(160 * SECOND).pop().unwrap();
+    assert_names(&findings[0], &["stuck at its first record of t-1"]);
+    assert!(findings[0].commands.is_empty());
+}
+
+/// Three kinds of trouble that begin at five minutes, each with a part of its finding's text.
+fn troubles() -> [(&'static str, Cluster); 3] {
+    ["again and again", "serves its other partitions", "goes on reading"].map(|sign| {
+        let mut cluster = Cluster::default();
+        cluster.start("g", "app", move |app, clock| {
+            join_and_write(app, clock);
+            if app.logs[1].readers.is_empty() || app.logs[1].is_offline {
+                return;
+            }
+            match sign {
+                _ if clock.ms < 5 * MINUTE => app.consume_all(i64::MAX),
+                "again and again" => {
+                    if clock.every(20 * SECOND) {
+                        app.seek(1, 3007);
+                    }
+                    app.fetch(1);
+                }
+                "serves its other partitions" => app.consume(0, i64::MAX),
+                _ => app.fetch_all(),
+            }
+        });
+        cluster.run(10 * MINUTE);
+        (sign, cluster)
+    })
+}
+
+#[track_caller]
+fn assert_only(sign: &str, rounds: &[Vec<Finding>]) {
+    for (round, found) in rounds.iter().enumerate() {
+        assert!(found.len() == 1 && found[0].text.contains(sign), "{sign}, round {round}: {found:?}");
+    }
+}
+
+#[test]
+fn a_new_coordinator_names_the_same_trouble_within_two_and_a_half_minutes() {
+    for (sign, mut cluster) in troubles() {
+        cluster.move_coordinator();
+        let mut rounds = cluster.run(10 * MINUTE + 140 * SECOND);
+        rounds.retain(|found| !found.is_empty());
+        rounds.extend(cluster.run(20 * MINUTE));
+        assert_only(sign, &rounds);
+    }
+}
+
+#[test]
+fn a_finding_outlasts_the_loss_of_the_leader() {
+    for (sign, mut cluster) in troubles() {
+        cluster.apps[0].0.logs.iter_mut().for_each(|log| log.is_offline = true);
+        assert_only(sign, &cluster.run(14 * MINUTE));
+        let mut ends = vec![];
+        for log in &mut cluster.apps[0].0.logs {
+            log.is_offline = false;
+            ends.push(std::mem::take(&mut log.readers)[0].run_end);
+        }
+        assert_only(sign, &cluster.run(14 * MINUTE + 20 * SECOND));
+        for (log, end) in cluster.apps[0].0.logs.iter_mut().zip(ends) {
+            let reader = Reader { is_connected: true, first_offset: end, run_start: end, ..Reader::default() };
+            log.readers.push(Reader { run_end: end, run_started_ms: cluster.now_ms, ..reader });
+        }
+        assert_only(sign, &cluster.run(20 * MINUTE));
     }
 }
 

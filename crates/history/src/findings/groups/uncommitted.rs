@@ -5,16 +5,13 @@ use std::collections::BTreeMap;
 use vltava_types::event::{Category, EventKind};
 
 use super::group::Group;
-use super::progress::{Progress, Role};
+use super::progress::{Progress, Role, UNKNOWN_HABITS_MS};
 use super::stall::Reading;
 use super::{Consumer, Partition, command, duration};
 use crate::Subject;
 use crate::findings::Finding;
 
 const NOT_COMMITTING: EventKind = EventKind::info("consumer-not-committing", Category::Group);
-
-/// How long a consumer may read without a commit while it is unknown how often it usually commits.
-pub(super) const UNKNOWN_HABITS_MS: i64 = 2 * 60 * 60_000;
 
 /// A consumer that has fetched one offset this often may be stuck instead.
 const MAX_FETCHES: i64 = 2;
@@ -73,11 +70,12 @@ fn judge<'a>(consumer: &'a Consumer, partitions: &[(&'a Partition, &Progress)]) 
         has_known_habits |= progress.has_known_habits();
     }
     // This client has committed its starting point, and nothing since. One that resumes may be a batch sink.
-    let has_never_committed = read
-        .iter()
-        .all(|(_, progress, it)| it.has_never_committed && progress.role == Role::Committer && !progress.is_inherited);
+    let has_never_committed =
+        read.iter().all(|(_, progress, it)| it.has_never_committed && progress.role == Role::Committer);
     if !has_known_habits && !has_never_committed {
-        patience_ms = patience_ms.max(UNKNOWN_HABITS_MS);
+        // The consumer has committed at least as often as its busiest partition has moved.
+        let inherited_ms = partitions.iter().filter_map(|(_, progress)| progress.inherited_patience_ms).min();
+        patience_ms = patience_ms.max(inherited_ms.unwrap_or(UNKNOWN_HABITS_MS));
     }
     let advanced = read.iter().filter(|(_, _, reading)| reading.since_ms < reading.advanced_ms);
     if advanced.map(|(_, _, reading)| reading.advanced_ms).max()? - since_ms < patience_ms {
