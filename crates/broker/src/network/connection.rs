@@ -65,6 +65,9 @@ const MAX_UNWRITTEN_BYTES: usize = 256 * 1024;
 /// How long a closing connection may spend writing its outstanding responses.
 const CLOSING_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// A client id is cut to this length, because it goes to the log.
+const MAX_CLIENT_NAME_CHARS: usize = 100;
+
 /// A client's connection after its TLS handshake, if it has one.
 pub(crate) struct Accepted {
     pub(crate) transport: Stream,
@@ -136,8 +139,16 @@ pub(crate) async fn serve(
 /// Who uses a connection, as far as that is known.
 struct Client {
     principal: Principal,
-    /// That of its first frame after the login.
+    /// That of its login, or else of its first frame.
     id: Option<String>,
+}
+
+/// What a connection must pass before its requests are served.
+struct Gates<'a, 'q> {
+    sasl: Option<sasl::ServerConfig>,
+    slot: Option<&'a mut Slot>,
+    connection_meter: &'a mut ConnectionMeter<'q>,
+    turns: &'a TurnTaker,
 }
 
 /// Why a connection ended, other than by an orderly close.
@@ -192,7 +203,7 @@ async fn exchange(
 ) -> Result<(), Ended> {
     let network = &broker.config.network;
     let idle = network.connections_max_idle;
-    let Accepted { transport, first_bytes, principal, sasl, mut slot } = accepted;
+    let Accepted { transport, first_bytes, sasl, mut slot, .. } = accepted;
     let (responses, queued) = response_queue(network.max_requests_in_flight);
     let socket = if let Stream::Socket(socket) = &transport { socket.buffers() } else { None };
     let is_tls = matches!(transport, Stream::Socket(Transport::Tls(_)));
@@ -236,12 +247,11 @@ async fn exchange(
     let _registration = socket
         .map(|socket| broker.connection_buffers.register(socket, is_tls, responses.usage(), writer.abort_handle()));
 
-    let identity = (principal, sasl, client);
-    let limits = (slot.as_mut(), &mut connection_meter, &turns);
+    let gates = Gates { sasl, slot: slot.as_mut(), connection_meter: &mut connection_meter, turns: &turns };
     let ended = tokio::select! {
         biased;
         () = responses.closed() => Ok(()),
-        ended = handle_requests(&broker, &info, identity, limits, &mut frames, &responses, &mut stopping) => ended,
+        ended = handle_requests(&broker, &info, client, gates, &mut frames, &responses, &mut stopping) => ended,
     };
     drop(responses);
     match tokio::time::timeout(CLOSING_TIMEOUT, &mut writer).await {
@@ -258,12 +268,14 @@ async fn exchange(
 async fn handle_requests<R: AsyncRead + Unpin>(
     broker: &Arc<Broker>,
     info: &ConnectionInfo,
-    (mut principal, sasl, client): (Principal, Option<sasl::ServerConfig>, &mut Client),
-    (mut slot, connection_meter, turns): (Option<&mut Slot>, &mut ConnectionMeter<'_>, &TurnTaker),
+    client: &mut Client,
+    gates: Gates<'_, '_>,
     frames: &mut FrameReader<R>,
     responses: &ResponseQueue,
     stopping: &mut watch::Receiver<bool>,
 ) -> Result<(), Ended> {
+    let Gates { sasl, mut slot, connection_meter, turns } = gates;
+    let mut principal = client.principal.clone();
     let idle = broker.config.network.connections_max_idle;
     let (catch_up_timeout, grants) = (CatchUpTimeout::default(), Grants::default());
     let (clients, tally) = (&broker.counters.clients, &Arc::<Tally>::default());
@@ -278,7 +290,9 @@ async fn handle_requests<R: AsyncRead + Unpin>(
         principal = session.insert(logged_in).login.principal.clone();
         client.principal = principal.clone();
     }
-    let mut attached = tally.take_client_id().map(|client_id| clients.attach(info, &principal, &client_id, tally));
+    let login_client_id = tally.take_client_id();
+    client.id = login_client_id.as_ref().map(|id| id.chars().take(MAX_CLIENT_NAME_CHARS).collect());
+    let mut attached = login_client_id.map(|client_id| clients.attach(info, &principal, &client_id, tally));
     let mut discovery = Discovery::new(broker);
     let share_sessions = ConnectionGuard::new(broker);
     // Of the last request's API, which a busy connection repeats.
@@ -510,8 +524,7 @@ async fn begin(
 }
 
 fn client_name(client_id: Option<&StrBytes>) -> String {
-    // Bounded, because it goes to the log.
-    client_id.map_or("", |id| id.as_str()).chars().take(100).collect()
+    client_id.map_or("", |id| id.as_str()).chars().take(MAX_CLIENT_NAME_CHARS).collect()
 }
 
 fn panic_text(panic: &(dyn std::any::Any + Send)) -> &str {
