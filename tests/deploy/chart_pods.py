@@ -15,7 +15,7 @@ class Pods:
         self.resources, self.directory, self.secrets = resources, directory, secrets
         [self.stateful_set] = [one for one in resources.values() if one["kind"] == "StatefulSet"]
         self.name = self.stateful_set["metadata"]["name"]
-        self.ports = [dict(zip(("9092", "9093", "9094", "9644", "8081"), free_ports(5), strict=True))
+        self.ports = [dict(zip(("9090", "9092", "9093", "9094", "9644", "8081"), free_ports(6), strict=True))
                       for _ in range(self.stateful_set["spec"]["replicas"])]
         self.running: dict[int, subprocess.Popen[bytes]] = {}
 

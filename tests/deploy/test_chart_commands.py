@@ -4,6 +4,7 @@ import json
 import ssl
 import tarfile
 import threading
+from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
@@ -86,14 +87,48 @@ def test_a_hook_without_credentials_fails_only_for_a_scale_in(tmp_path, current,
     assert actual == code and "cannot read" in output, output
 
 
+def service(*ingress):
+    return {"spec": {"ports": [{"port": 9094}]}, "status": {"loadBalancer": {"ingress": ingress} if ingress else {}}}
+
+
 class ApiServer(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
-        labels = {"/api/v1/nodes/zoned": {ZONE: "zone-a"}, "/api/v1/nodes/plain": {}}[self.path]
         self.send_response(200 if self.headers["authorization"] == "Bearer reader" else 403)
-        body = json.dumps({"metadata": {"labels": labels}}).encode()
+        body = json.dumps(self.server.answers[self.path].pop(0)).encode()
         self.send_header("content-length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)
+
+
+@contextmanager
+def api_server(directory, token, answers):
+    """Gives a path's answers in turn. Yields the arguments with which a command reaches it."""
+    (directory / "token").write_text(token)
+    (directory / "ca.crt").write_text(certificates.shared().certificate.read_text())
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(certificates.shared().issue("api-server").key_store())
+    with HTTPServer(("127.0.0.1", free_ports(1)[0]), ApiServer) as server:
+        server.socket = context.wrap_socket(server.socket, server_side=True)
+        server.answers = answers
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        yield "--credentials", directory, "--host=127.0.0.1", "--port", server.server_port
+        server.shutdown()
+
+
+@pytest.mark.parametrize(("answers", "token", "timeout", "message", "address"), [
+    ([service(), service({"ip": "192.0.2.7"})], "reader", 60, "is at", "192.0.2.7:9094"),
+    ([service({"ip": "2001:db8::7"})], "reader", 0, "is at", "[2001:db8::7]:9094"),
+    ([service({"ip": "192.0.2.7", "hostname": "a.example"})], "reader", 0, "is at", "a.example:9094"),
+    ([service()], "reader", 0, "has no load balancer after 0 s", None),
+    ([service()], "other", 0, "needs a Role", None),
+])
+def test_the_address_is_that_of_the_load_balancer(tmp_path, answers, token, timeout, message, address):
+    file = tmp_path / "address"
+    with api_server(tmp_path, token, {"/api/v1/namespaces/shop/services/b-0": answers}) as server:
+        code, output = vltava("kubernetes", "load-balancer", "--namespace=shop", "--service=b-0", "--file", file,
+                              "--timeout", timeout, *server)
+    assert message in output
+    assert (code, file.read_text() if file.exists() else None) == (0 if address else 1, address)
 
 
 @pytest.mark.parametrize(("node", "token", "message", "rack"), [
@@ -102,15 +137,10 @@ class ApiServer(BaseHTTPRequestHandler):
     ("zoned", "other", "needs a ClusterRole", None),
 ])
 def test_the_rack_is_the_nodes_label(tmp_path, node, token, message, rack):
-    (tmp_path / "token").write_text(token)
-    (tmp_path / "ca.crt").write_text(certificates.shared().certificate.read_text())
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(certificates.shared().issue("api-server").key_store())
+    nodes = {f"/api/v1/nodes/{name}": [{"metadata": {"labels": labels}}]
+             for name, labels in {"zoned": {ZONE: "zone-a"}, "plain": {}}.items()}
     file = tmp_path / "rack"
-    with HTTPServer(("127.0.0.1", free_ports(1)[0]), ApiServer) as server:
-        server.socket = context.wrap_socket(server.socket, server_side=True)
-        threading.Thread(target=server.handle_request, daemon=True).start()
-        code, output = vltava("kubernetes", "rack", "--node", node, "--label", ZONE, "--file", file,
-                              "--credentials", tmp_path, "--host=127.0.0.1", "--port", server.server_port)
+    with api_server(tmp_path, token, nodes) as server:
+        code, output = vltava("kubernetes", "rack", "--node", node, "--label", ZONE, "--file", file, *server)
     assert message in output
     assert (code, file.read_text() if file.exists() else None) == (0 if rack else 1, rack)

@@ -67,6 +67,16 @@ def test_a_value_decides_whether_global_applies(values, image):
     assert {pod["spec"]["containers"][0]["image"] for pod in pods.values()} == {image}
 
 
+@pytest.mark.parametrize(("version", "label"), [
+    ("0.1.5+4fda46fd8c4e", "vltava-0.1.5_4fda46fd8c4e"), (f"0.1.5+{'a' * 49}.b", f"vltava-0.1.5_{'a' * 49}"),
+])
+def test_a_version_from_flux_gives_a_valid_label(version, label, tmp_path):
+    subprocess.run([HELM, "package", CHART, "--version", version, "--destination", tmp_path], check=True)
+    resources = render(ALL_PODS | MONITORED, chart=tmp_path / f"vltava-{version}.tgz")
+    assert {one["metadata"]["labels"]["helm.sh/chart"] for one in resources.values()} == {label}
+    assert templates(resources) == templates(render(ALL_PODS | MONITORED))
+
+
 def test_the_https_port_of_the_console_is_reachable():
     resources = render({"console": {"enabled": True}, "networkPolicy": {"enabled": True},
                         "config": {"vltava.console.https.listener": "0.0.0.0:9645"}})

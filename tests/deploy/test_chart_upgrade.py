@@ -15,11 +15,19 @@ EVERYTHING = SECURED | {
     "image": {"repository": "registry.example/vltava", "pullSecrets": ["registry"]},
 }
 BALANCED = {"external": {"enabled": True, "type": "LoadBalancer", "domain": "kafka.example"}, "voters": 1}
+BY_NAME = {"sasl": {"secretName": "admin"}, "networkPolicy": {"enabled": True, "allowExternal": False},
+           "provisioning": {"enabled": True, "file": "topics: []"},
+           "external": {"enabled": True, "type": "LoadBalancer", "host": "unused.example", "annotations": {"a": "b"},
+                        "loadBalancerIPs": ["192.0.2.1", "192.0.2.2", "192.0.2.3"], "loadBalancerNames": list("abcd"),
+                        "loadBalancerAnnotations": [{"n": n} for n in "012"],
+                        "loadBalancerSourceRanges": ["10.0.0.0/8"]}}
+BY_HOST = {"tls": {"secretName": "tls", "combinedKey": "both.pem"},
+           "external": {"enabled": True, "host": "nodes.example", "nodePort": 31000, "domain": "unused.example"}}
 #: A parent chart's values, which the released charts ignored.
 PARENT = {"global": {"imageRegistry": "mirror.example", "imagePullSecrets": "parent", "storageClass": "fast",
                      "compatibility": True}}
 
-pytestmark = pytest.mark.parametrize("released", RELEASED, ids=lambda path: path.name.partition("-")[0])
+each_release = pytest.mark.parametrize("released", RELEASED, ids=lambda path: path.name.partition("-")[0])
 
 
 def comparable(resource):
@@ -29,6 +37,7 @@ def comparable(resource):
     return resource
 
 
+@each_release
 @pytest.mark.parametrize(("release", "values"), [("vltava", PARENT), ("shop", EVERYTHING), ("my-vltava-1", BALANCED)])
 def test_the_resources_stay(released, release, values):
     before, after = ({name: comparable(one) for name, one in render(values, chart=chart, release=release).items()}
@@ -36,6 +45,12 @@ def test_the_resources_stay(released, release, values):
     assert after == before
 
 
+@pytest.mark.parametrize("values", [BY_NAME, BY_HOST])
+def test_the_listeners_stay(values):
+    test_the_resources_stay(Path(__file__).with_name("d3f33d2-chart.tar.gz"), "vltava", values)
+
+
+@each_release
 def test_reused_values_need_no_new_default(released, tmp_path):
     """With --reuse-values, Helm takes the defaults of the former chart."""
     shutil.copytree(CHART, tmp_path / "vltava")

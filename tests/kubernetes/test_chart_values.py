@@ -40,7 +40,6 @@ def test_lint():
     ({"podLabels": {"app.kubernetes.io/name": "other"}}, "is set by the chart"),
     ({"external": {"type": "Ingress"}}, "/external/type"),
     ({"external": {"host": "$(POD_NAME),X://a"}}, "/external/host"),
-    ({"external": {"enabled": True, "type": "LoadBalancer"}}, "needs external.domain"),
     ({"console": {"enabled": "false"}}, "/console/enabled"),
     ({"console": {"hosts": ["https://console.example"]}}, "/console/hosts/0"),
     ({"config": {"listeners": "PLAINTEXT://:1"}}, "listeners is set by the chart"),

@@ -1,23 +1,28 @@
 """Storage classes, and a provisioner that gives each claim a new local directory."""
 
+import json
 import subprocess
 import threading
 from pathlib import Path
 
-from commands import apply, wait_for
+from commands import apply, kubectl, run, wait_for
 
 DIRECTORY = Path("/var/lib/volumes")
 DEFAULT_CLASS = "standard"
-CLASSES = (DEFAULT_CLASS, "fast")
+#: Its volumes are file systems in memory, which have the size of their claims.
+GROWING_CLASS = "growing"
+CLASSES = (DEFAULT_CLASS, "fast", GROWING_CLASS)
 WATCH_CLAIMS = ("kubectl", "get", "pvc", "--all-namespaces", "--watch", "--no-headers",
-                "--output=custom-columns=:metadata.uid,:metadata.namespace,:metadata.name,:spec.storageClassName")
+                "--output=custom-columns=:metadata.uid,:metadata.namespace,:metadata.name,:spec.storageClassName,"
+                ":spec.resources.requests.storage")
 
 
 def start_provisioner(node: str) -> None:
     for name in CLASSES:
         default = {"storageclass.kubernetes.io/is-default-class": str(name == DEFAULT_CLASS).lower()}
         apply({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "provisioner": "kubernetes.io/no-provisioner",
-               "metadata": {"name": name, "annotations": default}, "volumeBindingMode": "WaitForFirstConsumer"})
+               "metadata": {"name": name, "annotations": default}, "volumeBindingMode": "WaitForFirstConsumer",
+               "allowVolumeExpansion": name == GROWING_CLASS})
     threading.Thread(target=provision, args=(node,), daemon=True).start()
 
 
@@ -30,16 +35,32 @@ def provision(node: str) -> None:
                 ensure_volume(node, *line.split())
 
 
-def ensure_volume(node: str, uid: str, namespace: str, claim: str, storage_class: str) -> None:
+def ensure_volume(node: str, uid: str, namespace: str, claim: str, storage_class: str, size: str) -> None:
     path = DIRECTORY / f"{storage_class}-{uid}"
+    if storage_class == GROWING_CLASS and path.exists():
+        grow(path, namespace, claim, size)
     if storage_class not in CLASSES or path.exists():
         return
+    path.mkdir(parents=True)
+    if storage_class == GROWING_CLASS:
+        run("mount", "-t", "tmpfs", "-o", f"mode=755,size={size.removesuffix('i')}", "tmpfs", path)
+    else:
+        size = "20Gi"
     # Like a new ext4 file system: it belongs to root, and is not empty.
-    (path / "lost+found").mkdir(0o700, parents=True)
+    (path / "lost+found").mkdir(0o700)
     on_node = {"key": "kubernetes.io/hostname", "operator": "In", "values": [node]}
     volume = {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": path.name}, "spec": {
-        "storageClassName": storage_class, "capacity": {"storage": "20Gi"}, "accessModes": ["ReadWriteOnce"],
+        "storageClassName": storage_class, "capacity": {"storage": size}, "accessModes": ["ReadWriteOnce"],
         "local": {"path": str(path)}, "claimRef": {"namespace": namespace, "name": claim, "uid": uid},
         "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [on_node]}]}},
     }}
     wait_for(f"a volume for {claim}", lambda: apply(volume))
+
+
+def grow(path: Path, namespace: str, claim: str, size: str) -> None:
+    """Does a storage driver's part, while the volume is in use. It changes nothing if the size is the same."""
+    run("mount", "-o", f"remount,size={size.removesuffix('i')}", path)
+    capacity = {"capacity": {"storage": size}}
+    kubectl("patch", "pv", path.name, "--patch", json.dumps({"spec": capacity}))
+    kubectl("patch", "pvc", claim, f"--namespace={namespace}", "--subresource=status",
+            "--patch", json.dumps({"status": capacity}))

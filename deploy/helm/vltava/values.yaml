@@ -46,7 +46,7 @@ rack:
 # An upgrade that would stop a running broker while another is unready is refused, unless it creates this revision of the release.
 allowUnreadyAtRevision: 0
 
-# The volume of each broker. An upgrade cannot change these.
+# The volume of each broker. An upgrade alone cannot change these; the manual explains how to grow them.
 storage:
   size: 20Gi
   # Empty selects the class that useGlobal gives, or else the cluster's default class.
@@ -77,8 +77,41 @@ sasl:
   # ACLs. Without TLS it also needs the entry controller-password, with which nodes log in to each other.
   # No value may contain a double quote, nor the username a semicolon.
   secretName: ""
+  # If false, logins come without ACLs, and every client of every listener may do everything.
+  acls: true
 
-# Access from outside the cluster, with one Service for bootstrapping and one for each broker.
+# The listeners for clients. The default is one, named internal, on port 9092. Only name and port are required.
+# listeners:
+#   - name: apps
+#     port: 9092
+#     # By default true if there is a certificate.
+#     tls: true
+#     # A Secret with tls.crt and tls.key, which this listener presents instead of those in tls.secretName.
+#     tlsSecretName: ""
+#     # none, sasl or certificate. By default sasl if sasl.secretName is set.
+#     authentication: sasl
+#     # sasl: by default both SCRAM mechanisms. PLAIN and OAUTHBEARER take their settings from `config`.
+#     saslMechanisms: []
+#     # certificate: a Secret whose ca.crt issues the clients' certificates. By default tls.secretName.
+#     clientCaSecretName: ""
+#     # Internal, NodePort, LoadBalancer or Ingress. NodePort and LoadBalancer take the values that `external` explains.
+#     type: Internal
+#     # NodePort: each broker's port, instead of those that follow nodePort. A change to a list restarts the brokers.
+#     brokerNodePorts: []
+#     # NodePort or Ingress: the name that each broker advertises, instead of host or domain.
+#     brokerHosts: []
+#     # Ingress: a broker advertises <pod>.<domain>:443, and clients bootstrap at <name>.<domain> or bootstrapHost.
+#     domain: ""
+#     bootstrapHost: ""
+#     # LoadBalancer or Ingress: its class.
+#     className: ""
+#     # For the Services, or for the Ingresses.
+#     annotations: {}
+
+# The port on which nodes reach each other. An upgrade cannot change it.
+controllerPort: 9093
+
+# Adds a listener named external on port 9094, with one Service for bootstrapping and one for each broker.
 external:
   enabled: false
   # NodePort or LoadBalancer.
@@ -88,6 +121,7 @@ external:
   # NodePort: the name or IPv4 address that brokers advertise. Empty means the address of each pod's node.
   host: ""
   # LoadBalancer: a broker advertises <pod>.<domain>:9094. Point each name at that broker's load balancer.
+  # Without domain or the next two lists, it asks the Kubernetes API for its address, which needs an image of 0.1.6 or later.
   domain: ""
   # LoadBalancer, instead of domain: the IPv4 address that each broker's Service requests, and that the broker advertises.
   # A change restarts the brokers, so list spare addresses for scaling.
@@ -180,7 +214,7 @@ metrics:
     labels: {}
 
 networkPolicy:
-  # Only brokers may then connect to the nodes' port 9093.
+  # Only brokers may then connect to controllerPort.
   enabled: false
   # If false, clients must be pods of this namespace with the label <name>-client: "true", or match the labels below.
   allowExternal: true
@@ -190,7 +224,8 @@ networkPolicy:
   ingressNSPodMatchLabels: {}
   # With the console and allowExternal=false, admit Prometheus to port 9644 here.
   extraIngress: []
-  # If false, pods reach only DNS and each other. Add rules for an object store, connectors, and rack.fromNode's API server.
+  # If false, pods reach only DNS and each other. Add rules for an object store, connectors, and the API server
+  # that rack.fromNode and the discovery of load balancers ask.
   allowExternalEgress: true
   extraEgress: []
 

@@ -3,9 +3,9 @@
 # The properties of each object that values.schema.json leaves open. A test compares the two.
 known:
   "": [affinity, allowUnreadyAtRevision, clusterDomain, commonLabels, config, connect, console, containerSecurityContext,
-       enabled, external, extraEnvVars, extraEnvVarsCM, extraEnvVarsSecret, extraVolumeMounts, extraVolumes, fullnameOverride,
-       global, image, metrics, nameOverride, networkPolicy, nodeSelector, persistence, podAnnotations, podLabels,
-       podSecurityContext, priorityClassName, provisioning, rack, replicas, resources, sasl, scaling, schemaRegistry,
+       controllerPort, enabled, external, extraEnvVars, extraEnvVarsCM, extraEnvVarsSecret, extraVolumeMounts, extraVolumes,
+       fullnameOverride, global, image, listeners, metrics, nameOverride, networkPolicy, nodeSelector, persistence, podAnnotations,
+       podLabels, podSecurityContext, priorityClassName, provisioning, rack, replicas, resources, sasl, scaling, schemaRegistry,
        serviceAccountName, storage, tieredStorage, tls, tolerations, topologySpreadConstraints, useGlobal, voters]
   image: [digest, pullPolicy, pullSecrets, registry, repository, tag]
   metrics: [prometheusRule, serviceMonitor]
@@ -16,7 +16,7 @@ known:
   persistence: [enabled, existingClaim]
   provisioning: [allowDestructive, enabled, extraEnvVars, extraEnvVarsCM, extraEnvVarsSecret, extraVolumeMounts, extraVolumes,
                  file, podAnnotations, podLabels]
-  sasl: [secretName]
+  sasl: [acls, secretName]
   tls: [combinedKey, secretName]
 
 # Patterns of Bitnami's values, without a leading `controller.` or `broker.`. The first match applies.
@@ -30,7 +30,7 @@ advice:
   - values: persistence(\..*)?|persistentVolumeClaimRetentionPolicy
     instead: use only persistence.enabled, persistence.existingClaim, storage.size and storage.className, at the top level
   - values: listeners|advertisedListeners|auth|allowPlaintextListener|listenerSecurityProtocolMap|interBrokerListenerName
-    instead: remove it for PLAINTEXT, or use tls.secretName and sasl.secretName, which apply to all listeners
+    instead: remove it for PLAINTEXT, or use tls.secretName and sasl.secretName; the list `listeners` can set both for each listener
   - values: sasl\.(enabledMechanisms|oauthbearer)
     instead: use config, with sasl.enabled.mechanisms and sasl.oauthbearer.*
   - values: sasl\..*
@@ -38,9 +38,9 @@ advice:
   - values: tls\..*
     instead: use tls.secretName, a Secret with tls.crt, tls.key and ca.crt
   - values: externalAccess
-    instead: use external.enabled and external.type, with external.nodePort, external.loadBalancerIPs or external.domain
+    instead: use external.enabled and external.type; load balancers are discovered unless you set external.loadBalancerIPs or external.domain
   - values: service|containerPorts|extraContainerPorts|hostNetwork
-    instead: the Service is a ClusterIP with port 9092; use external for access from outside
+    instead: use listeners for other ports, and external for access from outside
   - values: zookeeper.*|externalZookeeper|.*[kK]raft.*|clusterId|quorumBootstrapServers|interBrokerProtocolVersion
     instead: remove it; the first pods form the quorum, and voters says how many
   - values: secretConfig|existingSecretConfig
@@ -56,7 +56,7 @@ advice:
   - values: .*AffinityPreset|topologyKey
     instead: use affinity, whose default prefers a different node for each broker
   - values: serviceAccount|rbac|automountServiceAccountToken
-    instead: use serviceAccountName for an existing account; brokers need no token and no role
+    instead: use serviceAccountName for an existing account; the chart creates the roles that its values need
   - values: volumePermissions|defaultInitContainers
     instead: remove it; podSecurityContext.fsGroup owns the volume
   - values: namespaceOverride

@@ -38,9 +38,7 @@
 {{- fail (printf "commonLabels: %s is set by the chart" $key) }}
 {{- end }}
 {{- end }}
-{{- if .Values.external.enabled }}
-{{- include "vltava.checkExternal" . }}
-{{- end }}
+{{- include "vltava.checkListeners" . }}
 {{- $managed := include "vltava.managedSettings" . | fromYaml | keys }}
 {{- $managed = concat $managed (list "node.id" "broker.id" "process.roles" "advertised.listeners" "log.dir" "vltava.journal.dir") }}
 {{- range $key, $_ := .Values.config }}
@@ -59,26 +57,10 @@
 {{- end }}
 {{- end }}
 
-{{- define "vltava.checkExternal" -}}
-{{- $external := .Values.external }}
-{{- range $key := list "loadBalancerIPs" "loadBalancerNames" "loadBalancerAnnotations" "loadBalancerSourceRanges" }}
-{{- with get $external $key }}
-{{- if ne $external.type "LoadBalancer" }}
-{{- fail (printf "external.%s needs external.type=LoadBalancer" $key) }}
-{{- end }}
-{{- if and (ne $key "loadBalancerSourceRanges") (lt (len .) (int $.Values.replicas)) }}
-{{- fail (printf "external.%s needs an entry for each of the %d brokers, and has %d" $key (int $.Values.replicas) (len .)) }}
-{{- end }}
-{{- end }}
-{{- end }}
-{{- if and (eq $external.type "LoadBalancer") (eq (empty $external.domain) (include "vltava.loadBalancerHosts" . | fromJsonArray | empty)) }}
-{{- fail "external.type=LoadBalancer needs external.domain, under which each broker has a name, or instead external.loadBalancerIPs or external.loadBalancerNames" }}
-{{- end }}
-{{- end }}
-
 {{/* Nodes that differ in these cannot form one quorum, so a rolling update must not change them. */}}
 {{- define "vltava.quorum" -}}
-voters={{ int .Values.voters }}, tls={{ not (empty .Values.tls.secretName) }}{{ if eq (include "vltava.protocol" .) "SASL_PLAINTEXT" }}, sasl=true{{ end }}
+voters={{ int .Values.voters }}, tls={{ not (empty .Values.tls.secretName) }}{{ if eq (include "vltava.controllerProtocol" .) "SASL_PLAINTEXT" }}, sasl=true{{ end }}
+{{- if ne (include "vltava.controllerPort" .) "9093" }}, controllerPort={{ include "vltava.controllerPort" . }}{{ end }}
 {{- end }}
 
 {{- define "vltava.checkUpgrade" -}}
@@ -94,6 +76,14 @@ voters={{ int .Values.voters }}, tls={{ not (empty .Values.tls.secretName) }}{{ 
 {{- end }}
 {{- if and $claims (ne (gt (len $claims) 1) (not (empty .Values.storage.journalSize))) }}
 {{- fail "storage.journalSize cannot be added or removed by an upgrade, because Kubernetes cannot change the claims of a StatefulSet" }}
+{{- end }}
+{{- range $claims }}
+{{- $size := .spec.resources.requests.storage }}
+{{- $wanted := eq .metadata.name "data" | ternary $.Values.storage.size $.Values.storage.journalSize }}
+{{- /* The API server may write a size in another unit. It then refuses a change itself. */}}
+{{- if and (ne $size $wanted) (eq (trimAll "0123456789" $size) (trimAll "0123456789" $wanted)) }}
+{{- fail (printf "an upgrade alone cannot change the size of the %s volumes from %s to %s; see \"Grow the volumes\" in docs/operate/kubernetes.md" .metadata.name $size $wanted) }}
+{{- end }}
 {{- end }}
 {{- end }}
 

@@ -6,8 +6,9 @@ app.kubernetes.io/instance: {{ include "vltava.instance" . | quote }}
 
 {{/* The worker settings that the chart derives from its values, as YAML. `connect.config` cannot replace them. */}}
 {{- define "vltava.connect.managedSettings" -}}
-bootstrap.servers: {{ include "vltava.name" . }}.{{ .Release.Namespace }}.svc:9092
-security.protocol: {{ include "vltava.protocol" . }}
+{{- $own := include "vltava.ownListener" . | fromJson -}}
+bootstrap.servers: {{ include "vltava.name" . }}.{{ .Release.Namespace }}.svc:{{ int $own.port }}
+security.protocol: {{ $own.protocol }}
 listeners: http://0.0.0.0:8083
 rest.advertised.host.name: ${env:POD_IP}
 config.providers: secret,login
@@ -18,11 +19,11 @@ config.providers.login.class: org.apache.kafka.common.config.provider.DirectoryC
 {{- if .Values.connect.usersSecretName }}
 vltava.rest.credentials.file: /etc/vltava/users/users
 {{- end }}
-{{- if .Values.tls.secretName }}
+{{- if $own.tls }}
 ssl.truststore.type: PEM
 ssl.truststore.location: /etc/vltava/tls/ca.crt
 {{- end }}
-{{- if .Values.sasl.secretName }}
+{{- if eq $own.authentication "sasl" }}
 sasl.mechanism: SCRAM-SHA-512
 {{- /* In sasl.jaas.config, a password's quotes and backslashes would be syntax. */}}
 sasl.username: ${login:/etc/vltava/sasl:username}
@@ -53,10 +54,11 @@ vltava.rest.allowed.hosts: {{ list $name $service (print $service ".svc") (print
 
 {{- define "vltava.connect.checkValues" -}}
 {{- $connect := .Values.connect }}
-{{- if ne (empty .Values.sasl.secretName) (empty $connect.saslSecretName) }}
-{{- fail "with workers, sasl.secretName and connect.saslSecretName need each other" }}
+{{- $logsIn := eq (include "vltava.ownListener" . | fromJson).authentication "sasl" }}
+{{- if eq $logsIn (empty $connect.saslSecretName) }}
+{{- fail "with workers, an internal listener with SASL and connect.saslSecretName need each other" }}
 {{- end }}
-{{- if and .Values.sasl.secretName (not $connect.usersSecretName) }}
+{{- if and $logsIn (not $connect.usersSecretName) }}
 {{- fail "with SASL, workers need connect.usersSecretName: otherwise any pod could act as their user" }}
 {{- end }}
 {{- range $key, $_ := include "vltava.connect.selector" . | fromYaml }}

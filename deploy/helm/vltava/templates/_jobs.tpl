@@ -26,18 +26,25 @@ spec:
 
 {{- define "vltava.jobArguments" -}}
 {{- $servers := list }}
+{{- $own := include "vltava.ownListener" . | fromJson }}
 {{- range until (int .Values.voters) }}
-{{- $servers = append $servers (printf "%s-%d.%s:9092" (include "vltava.name" $) . (include "vltava.podDomain" $)) }}
+{{- $servers = append $servers (printf "%s-%d.%s:%d" (include "vltava.name" $) . (include "vltava.podDomain" $) (int $own.port)) }}
 {{- end -}}
 - --bootstrap-server={{ join "," $servers }}
 - --command-config=/etc/vltava/client/client.properties
+{{- end }}
+
+{{/* The Secrets by the names of their volumes, as JSON. One that the Jobs do not need is empty. */}}
+{{- define "vltava.jobSecrets" -}}
+{{- $own := include "vltava.ownListener" . | fromJson }}
+{{- dict "tls" (and $own.tls .Values.tls.secretName) "sasl" (and (eq $own.authentication "sasl") .Values.sasl.secretName) | toJson }}
 {{- end }}
 
 {{- define "vltava.jobMounts" -}}
 - name: client
   mountPath: /etc/vltava/client
   readOnly: true
-{{- range $volume, $secret := dict "tls" .Values.tls.secretName "sasl" .Values.sasl.secretName }}
+{{- range $volume, $secret := include "vltava.jobSecrets" . | fromJson }}
 {{- if $secret }}
 - name: {{ $volume }}
   mountPath: /etc/vltava/{{ $volume }}
@@ -53,7 +60,7 @@ spec:
       - path: client.properties
         fieldRef:
           fieldPath: metadata.annotations['vltava/client-properties']
-{{- range $volume, $secret := dict "tls" .Values.tls.secretName "sasl" .Values.sasl.secretName }}
+{{- range $volume, $secret := include "vltava.jobSecrets" . | fromJson }}
 {{- if $secret }}
 - name: {{ $volume }}
   secret:
@@ -66,21 +73,22 @@ spec:
 
 {{/* The client's settings. They refer to the Secrets, and contain none. */}}
 {{- define "vltava.clientProperties" -}}
-security.protocol={{ include "vltava.protocol" . }}
-{{- if or .Values.tls.secretName .Values.sasl.secretName }}
+{{- $own := include "vltava.ownListener" . | fromJson -}}
+security.protocol={{ $own.protocol }}
+{{- if ne $own.protocol "PLAINTEXT" }}
 {{- range $key, $value := include "vltava.managedSettings" . | fromYaml }}
-{{- if or (hasPrefix "ssl." $key) (hasPrefix "config.providers" $key) }}
+{{- if or (and $own.tls (hasPrefix "ssl." $key)) (hasPrefix "config.providers" $key) }}
 {{ $key }}={{ $value }}
 {{- end }}
 {{- end }}
 {{- end }}
-{{- if .Values.sasl.secretName }}
+{{- if eq $own.authentication "sasl" }}
 {{- $mechanisms := get (.Values.config | default dict) "sasl.enabled.mechanisms" | toString }}
-sasl.mechanism=SCRAM-SHA-{{ contains "SCRAM-SHA-256" $mechanisms | ternary 256 512 }}
+sasl.mechanism=SCRAM-SHA-{{ and (not $own.saslMechanisms) (contains "SCRAM-SHA-256" $mechanisms) | ternary 256 512 }}
 sasl.username=${directory:/etc/vltava/sasl:username}
 sasl.password=${directory:/etc/vltava/sasl:password}
 {{- /* By itself, the command line sends a SCRAM password to no registry without TLS. */}}
-{{- if and (.Values.provisioning).enabled (not .Values.tls.secretName) }}
+{{- if and (.Values.provisioning).enabled (not $own.tls) }}
 basic.auth.credentials.source=SASL_INHERIT
 {{- end }}
 {{- end }}

@@ -23,7 +23,8 @@ app.kubernetes.io/instance: {{ include "vltava.instance" . | quote }}
 {{- define "vltava.labels" -}}
 {{ include "vltava.selector" . }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
-helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
+{{- /* Flux appends +DIGEST to the version. A label has no plus sign and at most 63 characters, and ends in a letter or digit. */}}
+helm.sh/chart: {{ regexReplaceAll `[-_.]+$` (print .Chart.Name "-" .Chart.Version | replace "+" "_" | trunc 63) "" }}
 {{- with .Values.commonLabels }}
 {{ tpl (toYaml .) $ }}
 {{- end }}
@@ -62,5 +63,10 @@ class nor, safely, its registry. Those charts refused name overrides and `enable
 
 {{/* The brokers' ServiceAccount. Empty means the namespace's default one. */}}
 {{- define "vltava.serviceAccount" -}}
-{{ if .Values.serviceAccountName }}{{ .Values.serviceAccountName }}{{ else if (.Values.rack).fromNode }}{{ include "vltava.name" . }}{{ end }}
+{{ if .Values.serviceAccountName }}{{ .Values.serviceAccountName }}{{ else if include "vltava.readsKubernetes" . }}{{ include "vltava.name" . }}{{ end }}
+{{- end }}
+
+{{/* Empty unless an init container uses the Kubernetes API. */}}
+{{- define "vltava.readsKubernetes" -}}
+{{ if or (.Values.rack).fromNode (include "vltava.listenersThatAre" (list . "Discovering") | fromJsonArray) }}true{{ end }}
 {{- end }}

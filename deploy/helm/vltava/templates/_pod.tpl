@@ -2,23 +2,25 @@
 {{- define "vltava.pod" -}}
 {{- $name := include "vltava.name" . }}
 {{- $host := print "$(POD_NAME)." (include "vltava.podDomain" .) }}
-{{- $advertised := printf "INTERNAL://%s:9092,CONTROLLER://%s:9093" $host $host }}
+{{- $listeners := include "vltava.listeners" . | fromJsonArray }}
+{{- $discovering := include "vltava.listenersThatAre" (list . "Discovering") | fromJsonArray }}
 {{- $annotations := dict "prometheus.io/scrape" "true" "prometheus.io/port" "9644" }}
 {{- $annotations = mergeOverwrite $annotations (.Values.podAnnotations | default dict) }}
 {{- /* These annotations restart the pods when what they read from the ConfigMap changes. */}}
 {{- $_ := set $annotations "vltava/settings" (include "vltava.properties" . | sha256sum) }}
-{{- with .Values.external }}
-{{- if and .enabled (eq .type "NodePort") }}
-{{- $_ := set $annotations "vltava/node-port" (.nodePort | int | toString) }}
-{{- $advertised = printf "%s,EXTERNAL://%s:${directory:/etc/vltava/config:$(POD_NAME).port}" $advertised (.host | default "$(HOST_IP)") }}
-{{- else if and .enabled (include "vltava.loadBalancerHosts" $ | fromJsonArray) }}
-{{- $_ := set $annotations "vltava/load-balancers" (include "vltava.loadBalancerHosts" $ | sha256sum) }}
-{{- $advertised = printf "%s,EXTERNAL://${directory:/etc/vltava/config:$(POD_NAME).host}:9094" $advertised }}
-{{- else if .enabled }}
-{{- $advertised = printf "%s,EXTERNAL://$(POD_NAME).%s:9094" $advertised .domain }}
+{{- range $listeners }}
+{{- if .nodePorts }}
+{{- $_ := set $annotations (print "vltava/node-port" .suffix) (.brokerNodePorts | default (int .nodePort) | toJson) }}
+{{- end }}
+{{- if .hosts }}
+{{- $_ := set $annotations (print "vltava/load-balancers" .suffix) (toJson .hosts | sha256sum) }}
 {{- end }}
 {{- end }}
 {{- $secrets := dict "tls" .Values.tls.secretName "sasl" .Values.sasl.secretName "tiered-storage" (.Values.tieredStorage).secretName }}
+{{- range $listeners }}
+{{- $_ := set $secrets (print "tls-" .name) .tlsSecretName }}
+{{- $_ := set $secrets (print "client-ca-" .name) .clientCaSecretName }}
+{{- end }}
 metadata:
   labels: {{ include "vltava.podLabels" (list . (include "vltava.selector" . | fromYaml) .Values.podLabels) }}
   annotations: {{ toJson $annotations }}
@@ -55,14 +57,12 @@ spec:
         matchLabels:
           {{- include "vltava.selector" . | nindent 10 }}
   {{- end }}
-  {{- if (.Values.rack).fromNode }}
+  {{- if include "vltava.readsKubernetes" . }}
   initContainers:
+  {{- end }}
+    {{- if (.Values.rack).fromNode }}
     - name: rack
-      {{- include "vltava.container" . | nindent 6 }}
-      {{- with .Values.resources }}
-      # Other resources than the broker's could change the pod's QoS class.
-      resources: {{ toJson . }}
-      {{- end }}
+      {{- include "vltava.initContainer" (list . "rack") | nindent 6 }}
       args:
         - kubernetes
         - rack
@@ -75,26 +75,37 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: spec.nodeName
-      volumeMounts:
-        - name: rack
-          mountPath: /etc/vltava/rack
-        # Only this container has a token.
-        - name: kubernetes
-          mountPath: /etc/vltava/kubernetes
-          readOnly: true
-  {{- end }}
+    {{- end }}
+    {{- range $discovering }}
+    - name: address-{{ .name }}
+      {{- include "vltava.initContainer" (list $ "addresses") | nindent 6 }}
+      args:
+        - kubernetes
+        - load-balancer
+        - --namespace={{ $.Release.Namespace }}
+        - --service=$(POD_NAME)-{{ .name }}
+        - --credentials=/etc/vltava/kubernetes
+        - --file=/etc/vltava/addresses/{{ .name }}
+      env:
+        - name: POD_NAME
+          valueFrom:
+            fieldRef:
+              fieldPath: metadata.name
+    {{- end }}
   containers:
     - name: broker
       {{- include "vltava.container" . | nindent 6 }}
       args: [serve, /etc/vltava/config/server.properties]
       ports:
-        - name: kafka
-          containerPort: 9092
+        {{- range include "vltava.listenersThatAre" (list . "Internal") | fromJsonArray }}
+        - name: {{ quote .portName }}
+          containerPort: {{ int .port }}
+        {{- end }}
         - name: controller
-          containerPort: 9093
-        {{- if .Values.external.enabled }}
-        - name: external
-          containerPort: 9094
+          containerPort: {{ include "vltava.controllerPort" . }}
+        {{- range include "vltava.listenersThatAre" (list . "Exposed") | fromJsonArray }}
+        - name: {{ quote .portName }}
+          containerPort: {{ int .port }}
         {{- end }}
         - name: http
           containerPort: 9644
@@ -116,10 +127,10 @@ spec:
             fieldRef:
               fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
         - name: KAFKA_ADVERTISED_LISTENERS
-          value: {{ quote $advertised }}
+          value: {{ include "vltava.advertisedListeners" . | quote }}
         # For commands in `kubectl exec`. The certificate need not name localhost.
         - name: VLTAVA_BOOTSTRAP_SERVER
-          value: {{ $host }}:9092
+          value: {{ $host }}:{{ int (include "vltava.ownListener" . | fromJson).port }}
         {{- include "vltava.extraItems" (list . .Values.extraEnvVars) | nindent 8 }}
       {{- include "vltava.envFrom" (list . .Values) | nindent 6 }}
       # /livez answers during log recovery, so no probe restarts a broker for that.
@@ -165,6 +176,11 @@ spec:
           mountPath: /etc/vltava/rack
           readOnly: true
         {{- end }}
+        {{- if $discovering }}
+        - name: addresses
+          mountPath: /etc/vltava/addresses
+          readOnly: true
+        {{- end }}
         {{- range $volume, $secret := $secrets }}
         {{- if $secret }}
         - name: {{ $volume }}
@@ -188,6 +204,12 @@ spec:
     {{- if (.Values.rack).fromNode }}
     - name: rack
       emptyDir: {}
+    {{- end }}
+    {{- if $discovering }}
+    - name: addresses
+      emptyDir: {}
+    {{- end }}
+    {{- if include "vltava.readsKubernetes" . }}
     - name: kubernetes
       projected:
         sources:
@@ -203,7 +225,29 @@ spec:
       secret:
         secretName: {{ quote $secret }}
         defaultMode: 0440
+        {{- if hasPrefix "client-ca-" $volume }}
+        # The Secret may also hold the authority's key.
+        items:
+          - key: ca.crt
+            path: ca.crt
+        {{- end }}
     {{- end }}
     {{- end }}
     {{- include "vltava.extraItems" (list . .Values.extraVolumes) | nindent 4 }}
+{{- end }}
+
+{{/* What init containers share. Takes the root, and the volume to which the container writes what it reads from the Kubernetes API. */}}
+{{- define "vltava.initContainer" -}}
+{{- include "vltava.container" (first .) }}
+{{- with (first .).Values.resources }}
+# Other resources than the broker's could change the pod's QoS class.
+resources: {{ toJson . }}
+{{- end }}
+volumeMounts:
+  - name: {{ last . }}
+    mountPath: /etc/vltava/{{ last . }}
+  # The broker's container has no token.
+  - name: kubernetes
+    mountPath: /etc/vltava/kubernetes
+    readOnly: true
 {{- end }}

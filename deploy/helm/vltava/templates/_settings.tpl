@@ -2,16 +2,13 @@
 {{- define "vltava.managedSettings" -}}
 {{- $name := include "vltava.name" . }}
 {{- $tls := .Values.tls }}
-{{- $protocol := include "vltava.protocol" . }}
+{{- $own := include "vltava.ownListener" . | fromJson }}
 {{- $voters := list }}
 {{- range until (int .Values.voters) }}
-{{- $voters = append $voters (printf "%d@%s-%d.%s:9093" . $name . (include "vltava.podDomain" $)) }}
+{{- $voters = append $voters (printf "%d@%s-%d.%s:%s" . $name . (include "vltava.podDomain" $) (include "vltava.controllerPort" $)) }}
 {{- end }}
 controller.quorum.voters: {{ join "," $voters }}
-controller.listener.names: CONTROLLER
-inter.broker.listener.name: INTERNAL
-listeners: INTERNAL://:9092,CONTROLLER://:9093{{ if .Values.external.enabled }},EXTERNAL://:9094{{ end }}
-listener.security.protocol.map: INTERNAL:{{ $protocol }},EXTERNAL:{{ $protocol }},CONTROLLER:{{ if $tls.secretName }}SSL{{ else }}{{ $protocol }}{{ end }}
+{{- include "vltava.listenerSettings" . }}
 log.dirs: /var/lib/vltava/data
 {{- if .Values.storage.journalSize }}
 vltava.journal.dir: /var/lib/vltava-journal
@@ -30,11 +27,11 @@ vltava.console.enable: {{ .Values.console.enabled }}
 {{- $service := printf "%s-console.%s" $name .Release.Namespace }}
 {{- $hosts := list (print $name "-console") $service (print $service ".svc") (print $service ".svc." .Values.clusterDomain) }}
 vltava.console.hosts: {{ concat $hosts .Values.console.hosts | join "," }}
-vltava.console.listener.name: INTERNAL
+vltava.console.listener.name: {{ quote $own.id }}
 {{- end }}
 {{- if (.Values.schemaRegistry).enabled }}
 vltava.schema.registry.listener: 0.0.0.0:8081
-vltava.schema.registry.listener.name: INTERNAL
+vltava.schema.registry.listener.name: {{ quote $own.id }}
 {{- end }}
 {{- $tiered := .Values.tieredStorage | default dict }}
 {{- if $tiered.url }}
@@ -75,10 +72,12 @@ ssl.keystore.certificate.chain: ${directory:/etc/vltava/tls:tls.crt}
 {{- end }}
 {{- if .Values.sasl.secretName }}
 {{- $user := `[name="${directory:/etc/vltava/sasl:username}",password="${directory:/etc/vltava/sasl:password}"]` }}
-authorizer.class.name: org.apache.kafka.metadata.authorizer.StandardAuthorizer
 vltava.scram.initial.users: SCRAM-SHA-512={{ $user }},SCRAM-SHA-256={{ $user }}
 {{- end }}
-{{- if eq $protocol "SASL_PLAINTEXT" }}
+{{- if include "vltava.hasAcls" . }}
+authorizer.class.name: org.apache.kafka.metadata.authorizer.StandardAuthorizer
+{{- end }}
+{{- if eq (include "vltava.controllerProtocol" .) "SASL_PLAINTEXT" }}
 {{- /* A node bypasses ACLs, so nodes must log in. Their user is not stored, so it works on no other listener. */}}
 sasl.mechanism.controller.protocol: SCRAM-SHA-512
 listener.name.controller.sasl.enabled.mechanisms: SCRAM-SHA-512
@@ -100,16 +99,6 @@ vltava.console.connect.url: http://{{ include "vltava.name" . }}-connect:8083
 sasl.enabled.mechanisms: SCRAM-SHA-512,SCRAM-SHA-256
 super.users: User:${directory:/etc/vltava/sasl:username}
 {{- end }}
-{{- end }}
-
-{{/* The security protocol of the listeners for clients. */}}
-{{- define "vltava.protocol" -}}
-{{ if .Values.sasl.secretName }}SASL_{{ end }}{{ if .Values.tls.secretName }}SSL{{ else }}PLAINTEXT{{ end }}
-{{- end }}
-
-{{/* What the brokers advertise behind load balancers, by ordinal, as JSON. It is empty if they use `external.domain`. */}}
-{{- define "vltava.loadBalancerHosts" -}}
-{{ .Values.external.loadBalancerNames | default .Values.external.loadBalancerIPs | default list | toJson }}
 {{- end }}
 
 {{/* server.properties. */}}

@@ -32,6 +32,10 @@
 {{- end }}
 {{- $lines = append $lines (printf "%s: %s" $path ($advice | default "`helm show values` lists the values")) }}
 {{- end }}
+{{- $listeners := .Values.listeners }}
+{{- if and $listeners (not (and (kindIs "slice" $listeners) (kindIs "map" (first $listeners)))) }}
+{{- $lines = append $lines "listeners: write it as a list, with the name, port, tls and authentication of each listener for clients" }}
+{{- end }}
 {{- if kindIs "string" .Values.config }}
 {{- $lines = append $lines "config: write it as a map of broker settings" }}
 {{- end }}

@@ -9,14 +9,12 @@ data:
   server.properties: {{ include "vltava.properties" . | quote }}
   # Tells the hooks of the next update whether it is a scale-in.
   replicas: {{ int .Values.replicas | quote }}
-  {{- if and .Values.external.enabled (eq .Values.external.type "NodePort") }}
-  # Each pod reads its own port, because the minimal image has no shell to calculate it.
-  {{- range until (int .Values.replicas) }}
-  {{ $name }}-{{ . }}.port: {{ add $.Values.external.nodePort 1 . | quote }}
+  {{- range $listener := include "vltava.listeners" . | fromJsonArray }}
+  {{- /* Each pod reads its own port, because the minimal image has no shell to calculate it. */}}
+  {{- range $ordinal, $port := .nodePorts }}
+  {{ $name }}-{{ $ordinal }}{{ $listener.suffix }}.port: {{ int $port | quote }}
   {{- end }}
-  {{- end }}
-  {{- if .Values.external.enabled }}
-  {{- range $ordinal, $host := include "vltava.loadBalancerHosts" . | fromJsonArray }}
-  {{ $name }}-{{ $ordinal }}.host: {{ quote $host }}
+  {{- range $ordinal, $host := .hosts }}
+  {{ $name }}-{{ $ordinal }}{{ $listener.suffix }}.host: {{ quote $host }}
   {{- end }}
   {{- end }}

@@ -26,6 +26,11 @@
 {{- fail "networkPolicy.ingressNSPodMatchLabels needs networkPolicy.ingressNSMatchLabels" }}
 {{- end }}
 
+{{- $internalPorts := list }}
+{{- range include "vltava.listenersThatAre" (list . "Internal") | fromJsonArray }}
+{{- $internalPorts = append $internalPorts (printf "{port: %d}" (int .port)) }}
+{{- end }}
+
 {{- $egress := list dict }}
 {{- if eq (toString $policy.allowExternalEgress) "false" }}
 {{- /* OpenShift's DNS pods listen on 5353. */}}
@@ -46,9 +51,9 @@ spec:
   policyTypes: [Ingress, Egress]
   egress: {{ toJson $egress }}
   ingress:
-    - ports: [{port: 9093}]
+    - ports: [{port: {{ include "vltava.controllerPort" . }}}]
       from: [{podSelector: {{ toJson $brokers }}}]
-    - ports: [{port: 9092}{{ if (.Values.schemaRegistry).enabled }}, {port: 8081}{{ end }}]
+    - ports: [{{ join ", " $internalPorts }}{{ if (.Values.schemaRegistry).enabled }}, {port: 8081}{{ end }}]
       {{- with $clients }}
       from: {{ toJson . }}
       {{- end }}
@@ -57,8 +62,8 @@ spec:
       {{- if and $clients .Values.console.enabled }}
       from: {{ toJson $clients }}
       {{- end }}
-    {{- if .Values.external.enabled }}
-    - ports: [{port: 9094}]
+    {{- range include "vltava.listenersThatAre" (list . "Exposed") | fromJsonArray }}
+    - ports: [{port: {{ int .port }}}]
     {{- end }}
     {{- range $policy.extraIngress }}
     - {{ toJson . }}

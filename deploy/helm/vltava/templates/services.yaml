@@ -15,10 +15,9 @@ spec:
   clusterIP: None
   publishNotReadyAddresses: true
   ports:
-    - name: kafka
-      port: 9092
+    {{- include "vltava.servicePorts" . | trim | nindent 4 }}
     - name: controller
-      port: 9093
+      port: {{ include "vltava.controllerPort" . }}
     - name: http
       port: 9644
 ---
@@ -33,8 +32,7 @@ spec:
   selector:
     {{- include "vltava.selector" . | nindent 4 }}
   ports:
-    - name: kafka
-      port: 9092
+    {{- include "vltava.servicePorts" . | trim | nindent 4 }}
     {{- if (.Values.schemaRegistry).enabled }}
     - name: schema-registry
       port: 8081
