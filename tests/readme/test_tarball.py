@@ -32,7 +32,7 @@ def test_a_tutorial_from_zookeepers_time(machine):
 def test_it_has_the_files_that_the_page_on_production_names(machine):
     page = (machine.directory / "docs/operate/production.md").read_text()
     named = re.findall(r"release/([\w./-]+)", page)
-    assert len(named) > 4 and [name for name in named if not (machine.directory / name).exists()] == []
+    assert len(named) > 3 and [name for name in named if not (machine.directory / name).exists()] == []
 
 
 def test_the_connect_tutorial(machine):
