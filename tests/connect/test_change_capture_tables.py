@@ -361,7 +361,7 @@ def test_a_label_that_is_renamed_before_a_survey_is_read_again(worker, cluster, 
 
 @pytest.mark.long
 @pytest.mark.parametrize(("kind", "migration"), [
-    ("int", "ALTER id TYPE text"),
+    ("int", "ALTER id TYPE numeric(9, 2)"),
     ("bigint", "RENAME id TO code"),
     ("numeric(10, 0)", "ALTER id TYPE numeric"),
     ("time(3)", "ALTER id TYPE time"),
@@ -374,6 +374,43 @@ def test_another_form_of_the_key_is_a_gap(worker, database, kind, migration):
     wait_for_offset(worker, name)
     source.sql(f"ALTER TABLE t {migration}")
     wait_for("the gap", lambda: "public.t has another key" in gaps(worker, name), TIMEOUT)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_stopped", [False, True])
+def test_a_key_that_keeps_its_values_is_a_gap_only_if_the_topic_depends_on_its_bytes(worker, database, is_stopped):
+    """By case: the key's type, the migration, the topic's partitions, and the gap. The keys have no schemas."""
+    to_text = "ALTER TABLE t DROP CONSTRAINT t_pkey, ALTER id TYPE text, ADD PRIMARY KEY (id)"
+    twin = """ALTER TABLE t ADD big bigint; UPDATE t SET big = id;
+        ALTER TABLE t DROP id; ALTER TABLE t RENAME big TO id; ALTER TABLE t ADD PRIMARY KEY (id)"""
+    cases = {
+        "int": ("int", to_text, 1, None),
+        "spread": ("int", to_text, 3, "and so other bytes"),
+        "uuid": ("uuid", to_text, 3, None),
+        "twin": ("int", twin, 3, None),
+        "renumbered": ("int", "ALTER TABLE t DROP id; ALTER TABLE t ADD id bigserial PRIMARY KEY", 1, "another key"),
+    }
+    names = {case: f"kept_{case}_{is_stopped:d}" for case in cases}
+    sources = {case: database.create(name) for case, name in names.items()}
+    for case, (kind, _, partitions, _) in cases.items():
+        sources[case].sql(f"CREATE TABLE t (id {kind} PRIMARY KEY, n int); INSERT INTO t VALUES ('{7:032}', 0)")
+        topics = {"topic.creation.default.partitions": partitions, "topic.creation.default.replication.factor": 1}
+        reconfigure(worker, sources[case], names[case], topics)
+    for case, (_, migration, _, _) in cases.items():
+        wait_for_offset(worker, names[case])
+        if is_stopped:
+            switch(worker, names[case], "stop")
+        sources[case].sql(f"BEGIN; {migration}; COMMIT; UPDATE t SET n = 1")
+        switch(worker, names[case], "resume")
+    for case, (*_, gap) in cases.items():
+        name = names[case]
+        if gap:
+            wait_for(f"the gap of {case}", lambda name=name, gap=gap: gap in gaps(worker, name), TIMEOUT)
+        else:
+            wait_for(f"{case} to warn", lambda name=name: "key's values changed" in str(worker.task(name)), TIMEOUT)
+            catch_up(worker, sources[case], name)
+            assert not worker.task(name)["gaps"], gaps(worker, name)
+        stop(worker, sources[case], name)
 
 
 @pytest.mark.long

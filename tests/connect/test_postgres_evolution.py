@@ -241,3 +241,13 @@ def test_a_renamed_key_waits_for_the_user(make_worker, cluster, database, name):
     assert "rename the old column" in worker.wait_for_failure(name)["trace"]
     database.sql(f"ALTER TABLE {name} RENAME old_id TO id")
     expect_rows(database, f"SELECT * FROM {name} ORDER BY id", "1\n2")
+
+
+def test_a_new_key_is_named_and_waits_for_the_user(make_worker, cluster, database, name):
+    database.sql(f"CREATE TABLE {name} (team integer PRIMARY KEY, id integer); INSERT INTO {name} VALUES (1, 10)")
+    send(cluster, name, {"id": ("int32", 10), "team": ("int32", 2)})
+    worker = make_worker().start(evolving(database, name, name))
+    trace = worker.wait_for_failure(name)["trace"]
+    assert name in trace and 'make ("id") its primary key' in trace
+    database.sql(f"ALTER TABLE {name} DROP CONSTRAINT {name}_pkey, ADD PRIMARY KEY (id)")
+    expect_rows(database, f"SELECT * FROM {name}", "2|10")

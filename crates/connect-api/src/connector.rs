@@ -38,6 +38,10 @@ pub trait Source: Send + Sized + 'static {
     #[doc(hidden)]
     fn attach_key_check(&mut self, _check: KeyCheck) {}
 
+    /// As `attach_key_check`, for keys whose bytes change with every converter.
+    #[doc(hidden)]
+    fn attach_key_bytes_check(&mut self, _check: KeyCheck) {}
+
     /// Measures the bytes of write-ahead log that a database keeps for the connector, also without a task.
     fn retained_wal(&self) -> Option<BoxStream<'static, Option<u64>>> {
         None

@@ -102,7 +102,7 @@ fn short_name(class: &str) -> &str {
 pub(crate) trait AnySource: Send {
     fn resume(&mut self, offsets: &Offsets) -> anyhow::Result<()>;
     fn poll(&mut self) -> BoxFuture<'_, anyhow::Result<SourceBatch>>;
-    fn attach(&mut self, worker: &Config, is_exactly_once: bool, key_check: KeyCheck);
+    fn attach(&mut self, worker: &Config, is_exactly_once: bool, key_check: KeyCheck, key_bytes_check: KeyCheck);
     fn on_commit(&mut self, offsets: &Offsets);
     fn on_stop(&mut self, committed: &Offsets) -> Offsets;
     fn retained_wal(&self) -> Option<BoxStream<'static, Option<u64>>>;
@@ -117,9 +117,10 @@ impl<S: Source> AnySource for S {
         Box::pin(Source::poll(self))
     }
 
-    fn attach(&mut self, worker: &Config, is_exactly_once: bool, key_check: KeyCheck) {
+    fn attach(&mut self, worker: &Config, is_exactly_once: bool, key_check: KeyCheck, key_bytes_check: KeyCheck) {
         Source::attach(self, worker, is_exactly_once);
         Source::attach_key_check(self, key_check);
+        Source::attach_key_bytes_check(self, key_bytes_check);
     }
 
     fn on_commit(&mut self, offsets: &Offsets) {

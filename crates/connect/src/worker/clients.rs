@@ -111,12 +111,12 @@ impl Clients {
     }
 
     /// In doubt, its answer is yes.
-    pub(super) fn key_check(&self, keys_have_schemas: bool, routes: Routes) -> KeyCheck {
+    pub(super) fn key_check(&self, changes_bytes: bool, routes: Routes) -> KeyCheck {
         let clients = self.clone();
         Box::new(move |topic| {
             let admin = clients.producers_admin();
             let topic = topic.and_then(|topic| routes.clone().destination(&topic));
-            Box::pin(async move { keys_have_schemas && depends_on_key_bytes(admin, topic).await.unwrap_or(true) })
+            Box::pin(async move { changes_bytes && depends_on_key_bytes(admin, topic).await.unwrap_or(true) })
         })
     }
 

@@ -79,7 +79,8 @@ pub(super) async fn run(
         () = context.stopped() => return Ok(()),
     };
     let key_check = context.clients.key_check(stages.key_converter.writes_schemas(), stages.transforms.routes());
-    source.attach(&context.worker.config.values, output.is_transactional(), key_check);
+    let key_bytes_check = context.clients.key_check(true, stages.transforms.routes());
+    source.attach(&context.worker.config.values, output.is_transactional(), key_check, key_bytes_check);
     source.resume(&offsets)?;
     let mut task = SourceTask {
         context,

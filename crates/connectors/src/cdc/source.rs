@@ -16,7 +16,7 @@ use super::machine::signal::Signal;
 use super::machine::start::SnapshotMode;
 use super::machine::stored;
 use super::postgres::monitor;
-use super::postgres::run::Run;
+use super::postgres::run::{KeyChecks, Run};
 use super::postgres::session::{Database, POLL_TIMEOUT, partition, to_offsets};
 use super::postgres::start::{self, Started};
 use super::records::events::Events;
@@ -32,7 +32,7 @@ pub struct ChangeSource {
     config: Config,
     worker: Config,
     is_exactly_once: bool,
-    key_check: Option<KeyCheck>,
+    key_checks: KeyChecks,
     prefix: String,
     state: State,
     requests: Requests,
@@ -76,7 +76,15 @@ impl Source for ChangeSource {
         Converter::new(converter::HEADER, config, &worker)?;
         let prefix = options.naming.prefix;
         let (state, requests) = (State::New(None), Requests::default());
-        Ok(Self { config: config.clone(), worker, is_exactly_once: false, key_check: None, prefix, state, requests })
+        Ok(Self {
+            config: config.clone(),
+            worker,
+            is_exactly_once: false,
+            key_checks: KeyChecks::default(),
+            prefix,
+            state,
+            requests,
+        })
     }
 
     fn attach(&mut self, worker: &Config, is_exactly_once: bool) {
@@ -84,7 +92,11 @@ impl Source for ChangeSource {
     }
 
     fn attach_key_check(&mut self, check: KeyCheck) {
-        self.key_check = Some(check);
+        self.key_checks.schema = Some(check);
+    }
+
+    fn attach_key_bytes_check(&mut self, check: KeyCheck) {
+        self.key_checks.bytes = Some(check);
     }
 
     fn retained_wal(&self) -> Option<BoxStream<'static, Option<u64>>> {
@@ -144,7 +156,7 @@ impl Source for ChangeSource {
             State::Failed(error) => return Err(std::mem::replace(error, anyhow::anyhow!("the start has failed"))),
         }
         if let State::Running(run) = &mut self.state {
-            run.report(&mut batch, self.key_check.as_ref()).await;
+            run.report(&mut batch, &self.key_checks).await;
         }
         if (self.requests.is_taken || self.requests.signals.is_empty()) && !batch.offsets.is_empty() {
             let partitions = std::mem::take(&mut self.requests).partitions;

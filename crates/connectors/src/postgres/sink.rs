@@ -114,6 +114,8 @@ struct Write {
     if_missed: Option<Loss>,
     /// The times that the server converts by `db.timezone`, with their columns.
     converted_times: Vec<(String, Moment)>,
+    /// For an upsert by other columns than the primary key: what to do if no unique index has them either.
+    key_advice: Option<String>,
 }
 
 enum Step {
@@ -532,13 +534,23 @@ impl Session {
                 (cell.is_unchanged, *parameter) = (false, value.map(Parameter::from).unwrap_or_default());
             }
         }
+        let key_advice = key_advice(&plan, columns);
         drafts.extend(draft(plan, parameters, columns));
 
         let mut writes = Vec::with_capacity(drafts.len());
         for Draft { sql, parameters, checked_columns, if_missed } in drafts {
             let statement = self.statement(sql).await.map_err(|error| options.classify(error, index))?;
             let converted_times = std::mem::take(&mut converted_times);
-            writes.push(Write { index, statement, parameters, checked_columns, if_missed, converted_times });
+            let key_advice = key_advice.clone();
+            writes.push(Write {
+                index,
+                statement,
+                parameters,
+                checked_columns,
+                if_missed,
+                converted_times,
+                key_advice,
+            });
         }
         Ok(Step::Write(writes, loss))
     }
@@ -661,7 +673,13 @@ impl Session {
 impl Write {
     /// Returns the number of rows that it has found or added.
     async fn execute(&self, connection: &Connection, options: &Options) -> Result<u64, SinkError> {
-        let classify = |error| options.classify(error, self.index);
+        let classify = |error: tokio_postgres::Error| {
+            let advice = self.key_advice.clone().filter(|_| error.code() == Some(&SqlState::INVALID_COLUMN_REFERENCE));
+            match (options.classify(error, self.index), advice) {
+                (SinkError::Failed(cause), Some(advice)) => cause.context(advice).into(),
+                (error, _) => error,
+            }
+        };
         if self.checked_columns.is_empty() {
             return connection.execute(&self.statement, &self.parameters).await.map_err(classify);
         }
@@ -769,6 +787,21 @@ impl Options {
         };
         if is_record_error { SinkError::Rejected { index, cause: cause("") } } else { cause("").into() }
     }
+}
+
+/// `None` unless the plan is an upsert by other columns than the table's primary key.
+fn key_advice(plan: &Plan<'_>, columns: &HashMap<String, Column>) -> Option<String> {
+    let is_primary_key = plan.keys().iter().all(|cell| columns[&cell.column].is_key)
+        && plan.keys().len() == columns.values().filter(|column| column.is_key).count();
+    if plan.action != Action::Upsert || is_primary_key {
+        return None;
+    }
+    let key = Vec::from_iter(plan.keys().iter().map(|cell| cell.column.as_str())).join(", ");
+    Some(format!(
+        "table {} has no primary key or unique index on the records' key ({key}), and the sink does not change a key; \
+         make ({key}) its primary key",
+        plan.table
+    ))
 }
 
 /// The statements of a plan, without the columns that keep their values.

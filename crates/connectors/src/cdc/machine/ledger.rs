@@ -10,7 +10,7 @@ use super::offset::{Offset, SharedTables};
 use super::position::Lsn;
 use super::sightings::{Sighting, Sightings};
 use super::signal::{Action, Selector, Signal};
-use super::survey::{CatalogSurvey, Deficiency, Readability};
+use super::survey::{CatalogSurvey, Deficiency, KeyConversion, Readability};
 use super::tables::{Damage, Difference, TableDifference, Tables};
 
 /// A message names at most this many tables.
@@ -49,8 +49,8 @@ pub(crate) enum Notice {
     Gap(String),
     /// Backfills have repaired all gaps.
     Repaired,
-    /// This table's keys have another schema. Whether that is a gap depends on the converter and the topic.
-    KeyWidened(String),
+    /// This table's keys have another type. Whether that is a gap depends on the converter and the topic.
+    KeyConverted(String, KeyConversion),
 }
 
 /// A survey that waits for the stream to reach its position.
@@ -242,8 +242,13 @@ impl Ledger {
             if remedy == BACKFILL {
                 self.request(Backfill { table, partition, ..Backfill::default() });
             }
-            if difference == Difference::KeyWidened && !self.is_strict {
-                self.notices.push(Notice::KeyWidened(name.clone()));
+            let conversion = match difference {
+                Difference::KeyWidened => Some(KeyConversion::Schema),
+                Difference::KeyBecameText => Some(KeyConversion::NumberToString),
+                _ => None,
+            };
+            if let Some(conversion) = conversion.filter(|_| !self.is_strict) {
+                self.notices.push(Notice::KeyConverted(name.clone(), conversion));
             }
             // A running backfill may have passed the rows that differ.
             let is_repairable = (remedy == WITHHELD || difference == Difference::Deficient(Deficiency::Unpublished))

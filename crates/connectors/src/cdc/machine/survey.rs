@@ -82,10 +82,20 @@ pub(crate) struct ObservedColumn {
     pub(crate) name: String,
     /// Equal for types whose values have the same records.
     pub(crate) type_id: u32,
+    /// The types from which a key column can have changed to this one, without a change to the text of its values.
+    pub(crate) converts_from: &'static [(u32, KeyConversion)],
     /// Whether rows that are older than the column have a value in it.
     pub(crate) fills_old_rows: bool,
     /// Of an enum, with their ids.
     pub(crate) labels: Vec<(u32, String)>,
+}
+
+/// How the records' keys differ after a migration that lets a target find the same rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum KeyConversion {
+    /// Only their schema differs.
+    Schema,
+    NumberToString,
 }
 
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
@@ -140,6 +150,12 @@ pub(crate) fn label_checksum(type_id: u32, label: &str) -> u32 {
 /// Identifies a column by what the stream says about it.
 pub(crate) fn column_checksum(name: &str, type_id: u32) -> u32 {
     append(0, (name, type_id))
+}
+
+impl ObservedTable {
+    pub(crate) fn key_columns(&self) -> impl Iterator<Item = &ObservedColumn> {
+        self.columns.iter().filter(|column| self.key.contains(&column.number))
+    }
 }
 
 impl ObservedColumn {

@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::survey::{
-    CatalogSurvey, Deficiency, ObservedColumn, ObservedPart, ObservedTable, PublicationVersion, column_checksum,
+    CatalogSurvey, Deficiency, KeyConversion, ObservedColumn, ObservedPart, ObservedTable, PublicationVersion,
+    column_checksum,
 };
 
 /// Stands for a part's file after a `TRUNCATE` that the stream has reported.
@@ -84,8 +85,10 @@ pub(crate) enum Difference {
     KeyChanged,
     /// Its key has the same form, but a `USING` clause may have given it other values.
     KeyRewritten,
-    /// Its key has other integer types. Only a `USING` clause would have changed its rows.
+    /// Its key has other integer types, or `text` for `uuid`. Only a `USING` clause would have changed its rows.
     KeyWidened,
+    /// A column of its key has changed from an integer to text.
+    KeyBecameText,
     Republished,
     Unpublished,
     Dropped,
@@ -231,8 +234,9 @@ impl Tables {
                 None if survey.names.get(id) == Some(&state.name) => state.membership = None,
                 None => {}
                 Some(table) => {
-                    state.columns.retain(|(number, _)| table.columns.iter().any(|column| column.number == *number));
-                    if state.key != table.key || state.key_form != table.key_form {
+                    let is_captured = |number: &i16| table.columns.iter().any(|column| column.number == *number);
+                    state.columns.retain(|(number, _)| is_captured(number) || state.key.contains(number));
+                    if (state.key != table.key && !state.has_twin_key(table)) || state.key_form != table.key_form {
                         state.key = vec![UNKNOWN_COLUMN];
                     }
                 }
@@ -355,11 +359,21 @@ impl Tables {
             if is_known { Difference::PartitionTruncated } else { Difference::PartitionPossiblyTruncated }
         });
         let attached = added.iter().filter(|part| part.was_attached).map(|part| Difference::PartitionAttached(part.id));
+        // The stream has shown the updates that filled a twin. A rewrite fills a new column with values of its own.
+        let has_twin_key =
+            state.has_twin_key(table) && !is_rewritten && !table.key_columns().any(|it| it.fills_old_rows);
+        let has_wider_twin = has_twin_key && !table.key_columns().all(|column| state.has_key_column_like(column));
+        let conversions = Vec::from_iter(changed.iter().filter(|it| is_in_key(it)).map(|it| state.conversion(it)));
+        let has_other_key = !has_twin_key && (table.key != state.key || conversions.contains(&None));
+        let is_converted = |conversion| !has_other_key && conversions.contains(&Some(conversion));
+        let became_text = is_converted(KeyConversion::NumberToString);
+        let is_key_altered = is_rewritten && widened.is_empty() && table.key_version != state.key_version;
         let others = found([
             (!changed.is_empty(), Difference::ColumnsChanged),
-            (table.key != state.key || changed.into_iter().any(is_in_key), Difference::KeyChanged),
-            (!widened.is_empty(), Difference::KeyWidened),
-            (is_rewritten && widened.is_empty() && table.key_version != state.key_version, Difference::KeyRewritten),
+            (has_other_key, Difference::KeyChanged),
+            (!widened.is_empty() || has_wider_twin || is_converted(KeyConversion::Schema), Difference::KeyWidened),
+            (became_text, Difference::KeyBecameText),
+            (has_twin_key || (is_key_altered && !became_text), Difference::KeyRewritten),
             (kept.len() < stored.len(), Difference::PartitionRemoved),
             (is_rewritten && (widened.is_empty() || has_new_column), Difference::Rewritten),
             (may_be_unlogged, Difference::PossiblyUnlogged),
@@ -385,6 +399,28 @@ impl TableState {
             parts: table.parts.iter().map(part).collect(),
             ..Self::default()
         }
+    }
+
+    /// Whether other columns of the same names and kinds have replaced columns of the key.
+    fn has_twin_key(&self, table: &ObservedTable) -> bool {
+        let has_same_form = self.key_checksum != 0 && self.key_checksum == table.key_checksum;
+        let is_kept_or_replaced = |(old, new): (&i16, &i16)| old == new || !table.key.contains(old);
+        has_same_form
+            && self.key != table.key
+            && !self.key.contains(&UNKNOWN_COLUMN)
+            && self.key.iter().zip(&table.key).all(is_kept_or_replaced)
+    }
+
+    /// Whether the key had a column of this name and type.
+    fn has_key_column_like(&self, column: &ObservedColumn) -> bool {
+        let checksum = column_checksum(&column.name, column.type_id);
+        self.key.iter().any(|number| self.columns.contains(&(*number, checksum)))
+    }
+
+    /// `None` unless a changed column has kept its name and the text of its values.
+    fn conversion(&self, column: &ObservedColumn) -> Option<KeyConversion> {
+        let had_type = |type_id| self.columns.contains(&(column.number, column_checksum(&column.name, type_id)));
+        column.converts_from.iter().find(|(type_id, _)| had_type(*type_id)).map(|(_, conversion)| *conversion)
     }
 }
 
@@ -419,7 +455,8 @@ impl Difference {
             }
             Self::KeyChanged => ("has another key", Known("targets may keep its rows under their old keys")),
             Self::KeyRewritten => ("has an altered key column", SHIFTED),
-            Self::KeyWidened => ("has a key of another integer type", CONVERTED),
+            Self::KeyWidened => ("has a key of another type", CONVERTED),
+            Self::KeyBecameText => ("has a key that has become text", SHIFTED),
             Self::Republished => ("was not captured or published all the time", MISSED),
             Self::Unpublished => ("has left the publication", LOST),
             Self::Dropped => ("was dropped", REMOVED),

@@ -14,6 +14,7 @@ use super::snapshot::Snapshot;
 use super::stream::{self, Stream};
 use super::survey::Surveyor;
 use crate::cdc::machine::position::Lsn;
+use crate::cdc::machine::survey::KeyConversion;
 use crate::cdc::machine::{Checkpoint, Notice, Step};
 
 const REKEYED: &str = "have another type, and so other bytes: if its topic is compacted or has several partitions, a \
@@ -34,6 +35,13 @@ pub(crate) struct Run {
     last_commit: Option<Lsn>,
     heartbeat_at: Instant,
     clock: Clock,
+}
+
+/// Whether a topic's records can be disordered by another schema for its keys, and by other bytes.
+#[derive(Default)]
+pub(crate) struct KeyChecks {
+    pub(crate) schema: Option<KeyCheck>,
+    pub(crate) bytes: Option<KeyCheck>,
 }
 
 /// The time since 1970, which never goes back during a run.
@@ -64,7 +72,7 @@ impl Run {
     }
 
     /// Completes a batch with the machine's notices and its offset.
-    pub(crate) async fn report(&mut self, batch: &mut SourceBatch, key_check: Option<&KeyCheck>) {
+    pub(crate) async fn report(&mut self, batch: &mut SourceBatch, key_checks: &KeyChecks) {
         let session = &mut self.session;
         batch.gaps.iter_mut().for_each(|gap| session.machine.record_gap(gap));
         for notice in session.machine.take_notices() {
@@ -73,7 +81,11 @@ impl Run {
                 Notice::Warning(text) => batch.warn(text),
                 Notice::Gap(text) => batch.report_gap(text),
                 Notice::Repaired => batch.withdraw_gaps(),
-                Notice::KeyWidened(table) => {
+                Notice::KeyConverted(table, conversion) => {
+                    let key_check = match conversion {
+                        KeyConversion::Schema => &key_checks.schema,
+                        KeyConversion::NumberToString => &key_checks.bytes,
+                    };
                     let topic = table.split_once('.').map(|(schema, name)| session.options.naming.topic(schema, name));
                     if let Some(key_check) = key_check
                         && key_check(topic).await

@@ -13,8 +13,8 @@ use super::{identity, server};
 use crate::cdc::machine::position::Lsn;
 use crate::cdc::machine::start::SnapshotMode;
 use crate::cdc::machine::survey::{
-    CatalogSurvey, Deficiency, ObservedColumn, ObservedPart, ObservedTable, Readability, key_checksum, label_checksum,
-    shape,
+    CatalogSurvey, Deficiency, KeyConversion, ObservedColumn, ObservedPart, ObservedTable, Readability, key_checksum,
+    label_checksum, shape,
 };
 use crate::cdc::records::definition::TableName;
 use crate::cdc::records::options::{Operation, Options};
@@ -29,6 +29,14 @@ const TIME_OIDS: [u32; 8] = [1083, 1183, 1114, 1115, 1184, 1185, 1266, 1270];
 
 /// The types whose records no setting changes: `boolean`, the integers, `text`, `char`, `varchar` and `uuid`.
 const PLAIN_OIDS: [u32; 8] = [16, 20, 21, INT4_OID, TEXT_OID, 1042, VARCHAR_OID, 2950];
+
+/// The integers and `uuid`, which `text` spells as their records do.
+const CONVERSIONS_TO_TEXT: [(u32, KeyConversion); 4] = [
+    (20, KeyConversion::NumberToString),
+    (21, KeyConversion::NumberToString),
+    (INT4_OID, KeyConversion::NumberToString),
+    (2950, KeyConversion::Schema),
+];
 
 /// Of a second, in a time that declares none.
 const DEFAULT_DIGITS: i32 = 6;
@@ -213,6 +221,7 @@ impl Surveyor<'_> {
             number: column.number,
             name: column.name.clone(),
             type_id: type_id(column.type_oid, column.modifier),
+            converts_from: if matches!(column.type_oid, TEXT_OID | VARCHAR_OID) { &CONVERSIONS_TO_TEXT } else { &[] },
             fills_old_rows: column.fills_old_rows,
             labels: column.labels.clone(),
         };

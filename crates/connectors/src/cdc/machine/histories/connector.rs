@@ -184,7 +184,7 @@ impl Connector {
                 Notice::Warning(text) => self.warnings.push(text),
                 Notice::Progress(text) => self.rereads.extend(self.reread.filter(|_| text.contains("incremental"))),
                 // The model's keys keep their bytes.
-                Notice::KeyWidened(_) => {}
+                Notice::KeyConverted(..) => {}
                 Notice::Repaired => unreachable!("every table of the model can be read again"),
             }
         }
