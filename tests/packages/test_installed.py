@@ -170,6 +170,18 @@ def test_the_jar_passes_the_example_for_spring_boot(project):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize(("path", "check"), [("vltava.test/cluster", "mod verify"), ("vltava-cluster", "build")])
+def test_the_go_module_has_its_present_and_its_released_import_path(project, path, check):
+    directory, run = project
+    shutil.copytree(ROOT / "deploy/packages/go", directory / "vltava-cluster-go")
+    (directory / "orders.go").write_text(f'package orders\n\nimport vltava "{path}"\n\nvar _ = vltava.Start\n')
+    run("go", "mod", "init", "example.com/orders")
+    run("go", "mod", "edit", f"-replace={path}=./vltava-cluster-go")
+    run("go", "mod", "tidy")
+    run("go", *check.split())
+
+
+@pytest.mark.long
 def test_the_go_module_passes_the_example(project):
     directory, run = project
     with tarfile.open(shutil.copy(package("*-go-*.tar.gz"), directory)) as archive:
@@ -179,6 +191,7 @@ def test_the_go_module_passes_the_example(project):
     run("go", "mod", "init", "example.com/orders")
     run("go", "mod", "edit", "-require=github.com/twmb/franz-go@v1.22.2")
     run("sh", "-ec", example("go", "sh"))
+    run("go", "mod", "verify")
     printed = run("go", "test", "-v", "-vet=off", code=1)
     failed = re.findall(r"--- FAIL: (\w+)", printed)
     assert (printed.count("--- PASS"), failed) == (3, ["TestFailsOnPurpose", "TestFailsToStart"]), printed

@@ -1,3 +1,3 @@
-module vltava-cluster
+module vltava.test/cluster
 
 go 1.21

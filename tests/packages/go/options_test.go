@@ -9,7 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
-	vltava "vltava-cluster"
+	vltava "vltava.test/cluster"
 )
 
 var seen string
