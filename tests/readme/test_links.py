@@ -22,6 +22,7 @@ RELEASED = [
     "java-connect.md",
     "kubernetes.md",
     "migration.md",
+    "operate/clocks.md",
     "quorum.md",
     "quorum.md#lost-quorum",
     "replication-rules.md",

@@ -16,16 +16,33 @@ RUN_ELSEWHERE = ("cargo test --workspace", "docker ", "kubectl ")
 CARGO_RUN = "cargo run --profile quick --"
 
 
+def output_pattern(shown: str) -> str:
+    """Numbers and spacing may differ, and an ellipsis stands for any text."""
+    words = (re.sub(r"\d+", r"\\d+", re.escape(word)).replace("…", ".*") for word in shown.split())
+    return r"\s*".join(words)
+
+
 @pytest.fixture
 def type_page(machine, pytestconfig):
-    """Runs every `sh` block, and stops the server where the text says "Press Ctrl-C". Returns the output."""
+    """Runs every `sh` block, and stops the server where the text says "Press Ctrl-C". Returns the output.
+
+    A `text` block that follows without a blank line must be in the output of those commands.
+    """
+
+    def link_quick_build(program: Path):
+        (machine.directory / "target/quick").mkdir(parents=True)
+        (machine.directory / "target/quick/vltava").symlink_to(program)
 
     def type_block(block: str) -> str:
+        if block.startswith("export PATH="):
+            machine.environment["PATH"] = machine.run(f"{block.splitlines()[0]}; echo $PATH").strip()
         # Builds and installers need their registries, so they run outside the namespace.
         if block.startswith(CARGO_RUN) and pytestconfig.getoption("built"):
+            link_quick_build(binary().resolve())
             machine.start(block.replace(CARGO_RUN, f"'{binary().resolve()}'"))
         elif block.startswith(CARGO_RUN):
             subprocess.run(["cargo", "build", "--profile", "quick"], cwd=ROOT, check=True)
+            link_quick_build(ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "quick/vltava")
             # The command runs in the checkout, but must leave no data there.
             machine.start(f"{block.strip()} --data-dir '{machine.directory}/vltava-cluster'", cwd=ROOT, env=os.environ)
         elif block.startswith("cargo install") and pytestconfig.getoption("built"):
@@ -37,15 +54,19 @@ def type_page(machine, pytestconfig):
             subprocess.run(["bash", "-ec", block], cwd=machine.directory, check=True)
         elif block.startswith(("vltava cluster", "vltava serve")):
             machine.start(block)
+            return (machine.directory / "server.out").read_text()
         elif not block.startswith(RUN_ELSEWHERE):
             return machine.run(block)
         return ""
 
     def type_all(page: str) -> str:
         output = ""
-        for block in re.findall(r"^```sh\n(.*?)^```|Press Ctrl-C", (ROOT / page).read_text(), re.M | re.S):
+        steps = r"^```sh\n(.*?)^```\n(?:```text\n(.*?)^```)?|Press Ctrl-C"
+        for block, shown in re.findall(steps, (ROOT / page).read_text(), re.M | re.S):
             if block:
-                output += type_block(block)
+                printed = type_block(block)
+                assert re.search(output_pattern(shown), printed, re.S), f"the page shows:\n{shown}"
+                output += printed
             else:
                 machine.interrupt()
         return output
@@ -70,6 +91,16 @@ def test_the_quick_start(machine, type_page):
     assert "first\nsecond\nthird\nfourth\n" in output
     assert "no corruption found" in output
     assert "found no log" in machine.run("vltava log verify vltava-cluster/logs/broker-1.log", code=1)
+
+
+@pytest.mark.long
+def test_the_page_on_topics(machine, type_page):
+    machine.install_built_binary()
+    machine.start("vltava cluster")
+    output = type_page("docs/start/topics.md")
+    assert "orders has 6 partitions now" in output and "deleted orders-copy" in output
+    # The group has gone back, and then skipped the kettle.
+    assert machine.run("vltava consume orders --group billing --max 1 --values").endswith('{"item": "desk"}\n')
 
 
 def test_the_command_line_reference(machine, type_page):

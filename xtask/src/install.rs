@@ -107,6 +107,11 @@ pub fn migration_tools() -> anyhow::Result<PathBuf> {
     python("migration-tools", MIGRATION_TOOLS)
 }
 
+/// Reads the tables of Iceberg's sink; returns the interpreter.
+pub fn pyiceberg() -> anyhow::Result<PathBuf> {
+    python("pyiceberg", &["pyiceberg[pyarrow]==0.12.0"])
+}
+
 /// The tests for kafkajs beside their installed packages, where node looks for them; returns the directory.
 pub fn kafkajs() -> anyhow::Result<PathBuf> {
     node_project("tests/clients/node", "kafkajs")

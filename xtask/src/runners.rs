@@ -201,6 +201,7 @@ pub fn connect(selection: &Selection) -> anyhow::Result<()> {
     let mut tests = process_tests("connect", selection)?;
     if selection.is_long {
         tests.env("MIGRATION_PYTHON", install::migration_tools()?);
+        tests.env("ICEBERG_PYTHON", install::pyiceberg()?);
     }
     run(tests.env("CONNECT_CLASS_PATH", install::connect()?).env("NEWEST_POSTGRES", install::newest_postgres()?))
 }

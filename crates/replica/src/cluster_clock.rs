@@ -1,4 +1,4 @@
-//! The local wall clock, checked against those of other nodes (see docs/operate/clocks.md).
+//! The local wall clock, checked against those of other nodes (see docs/reference/failures.md#clocks).
 //!
 //! A clock that is ahead would delete live data. One that is behind would write timestamps for which the other brokers
 //! delete it. Both use the median of the nodes' clocks instead. The other clocks are extrapolated with the monotonic
