@@ -104,6 +104,13 @@ def test_commands_work(kafka):
         wait_for(f"{pattern} from {line}", lambda it=line, text=pattern: re.search(text, run(kafka, it).stdout), 10, 1)
 
 
+def test_a_forecast_counts_records(kafka):
+    pattern = r"topic t will lose its only record \(\d+ B\) at the next retention check, within 5m\nnothing is changed"
+    assert re.search(pattern, run(kafka, "configs set topic t retention.ms=30 --dry-run").stderr)
+    assert "topic t will lose" in run(kafka, "configs set broker default log.retention.ms=30 --dry-run").stderr
+    assert "warning" not in run(kafka, "configs set topic t retention.ms=30d --dry-run").stderr
+
+
 def test_commands_name_the_missing_feature(kafka, release):
     for line, feature, releases in REFUSED:
         done = run(kafka, line, None)

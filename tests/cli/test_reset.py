@@ -25,17 +25,18 @@ def test_one_bad_record_is_skipped(shell):
     assert planned == [{"topic": "reset-a", "partition": 1, "old_offset": 2, "new_offset": 3}]
     assert offsets(shell, "skipping") == [2, 2, 2]
     for options, expected, warning in [
-        ("--partition 1 --to +1", [2, 3, 2], ""),
+        ("--partition 1 --to +1", [2, 3, 2], "skip 1 unread record in 1 partition"),
         ("--topic reset-a:0,2 --shift-by -1", [1, 3, 1], ""),
-        ("--topic reset-a --partition 2 --to 4", [1, 3, 4], ""),
-        ("--to +1", [2, 4, 5], "warning: this skips records in 3 partitions\n"),
-        ("-p 2 --to +1", [2, 4, 5], "warning: no offset moves, because the log has no record in that direction\n"),
+        ("--topic reset-a --partition 2 --to 4", [1, 3, 4], "skip 3 unread records in 1 partition"),
+        ("--to +1", [2, 4, 5], "skip 3 unread records in 3 partitions"),
+        ("-p 2 --to +1", [2, 4, 5], "no offset moves, because the log has no record in that direction"),
         ("--topic reset-a:0 --topic reset-a:1 --to 1", [1, 1, 5], ""),
         ("--to -1h", [0, 0, 0], ""),
-        ("-p 0,1 --to latest", [5, 5, 0], ""),
+        ("-p 0,1 --to latest", [5, 5, 0], "skip 10 unread records in 2 partitions"),
     ]:
         said = shell.run(f"groups reset skipping {options} --execute").stderr
-        assert (offsets(shell, "skipping"), said) == (expected, warning), options
+        assert offsets(shell, "skipping") == expected, options
+        assert warning in said if warning else said == "", options
 
 
 def test_a_mistake_moves_nothing(shell):

@@ -28,7 +28,7 @@ ROUTES = {
              "subject/check", "subject/register", "subject/delete", "subject/delete/preview", "compatibility",
              "queues/create", "queue/configure", "queue/delete", "queue/redrive", "mirrors/assess", "mirrors/create",
              "mirror/update", "mirror/pause", "mirror/resume", "mirror/delete", "mirror/verify", "mirror/promote",
-             "mirror/promote/preview"],
+             "mirror/promote/preview", "forecast"],
 }
 
 

@@ -129,6 +129,6 @@ def test_a_queue_is_created_redriven_without_its_page_reset_and_deleted(page, ne
     expect(row(page.get_by_role("region", name="Partitions"), "jobs").nth(2)).to_have_text("1")
     expect(page.locator(".tile strong").first).to_have_text(re.compile("^[1-9]$"))
     click(page, "Delete queue")
-    expect(form).to_contain_text("It has unfinished records")
+    expect(form).to_contain_text("unfinished record")
     click(form, "Delete")
     expect(page.get_by_text("There are no queues yet.")).to_be_visible()

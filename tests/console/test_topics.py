@@ -1,13 +1,15 @@
 """Administering topics, and using the console without a mouse."""
 
 import re
+import time
 
 import pytest
 from confluent_kafka.admin import AdminClient, ConfigResource
 from playwright.sync_api import expect
 
-from console.pages import click, row, visit
+from console.pages import click, commit, row, visit
 from harness.processes import wait_for
+from harness.topics import create_topic, produce
 
 
 def test_a_topic_is_created_configured_grown_and_deleted(page, cluster, broker):
@@ -57,6 +59,40 @@ def test_a_topic_is_created_configured_grown_and_deleted(page, cluster, broker):
     visit(page, broker, "topic?name=life")
     expect(page.get_by_role("alert")).to_have_text("No such topic or partition.")
     assert not cluster.topic("life"), "looking at a topic does not create it"
+
+
+def test_a_harmful_change_is_made_only_after_its_forecast(page, cluster, broker, tmp_path):
+    create_topic(cluster, "slip")
+    produce(cluster, "slip", [{"value": "x", "timestamp": int(time.time() - 60) * 1000}] * 5)
+    commit(cluster, "slipping", "slip", [2])
+    visit(page, broker, "topic?name=slip&tab=configuration")
+    form, shown = page.get_by_role("dialog"), row(page, "retention.ms").filter(has_text="30d")
+    click(page, "Delete topic")
+    expect(form).to_contain_text("Topic slip will lose all 5 records")
+    click(form, "Cancel")
+
+    click(page, "Edit retention.ms")
+    form.get_by_label("Value").fill("30")
+    click(form, "Save")
+    expect(form).to_contain_text(re.compile("retention of 30ms, topic slip will lose all 5 .* 3 by group slipping"))
+    expect(form.get_by_role("button", name="Save anyway")).to_be_visible()
+    page.screenshot(path=tmp_path / "forecast.png")
+    form.get_by_label("Value").fill("30d")
+    click(form, "Save")
+    expect(shown).to_have_count(1)
+
+    click(page, "Edit retention.ms")
+    form.get_by_label("Value").fill("30")
+    click(form, "Save")
+    expect(form).to_contain_text("vltava configs set topic slip retention.ms=2592000000")
+    click(form, "Save anyway")
+    expect(shown).to_have_count(0)
+
+    page.route("**/api/forecast", lambda route: route.abort())
+    click(page, "Delete topic")
+    form.get_by_role("textbox").fill("slip")
+    click(form, "Delete")
+    wait_for("the deletion without a forecast", lambda: not cluster.topic("slip"))
 
 
 @pytest.mark.long

@@ -16,7 +16,7 @@ from test_restore import commit, committed, lose, moved, own_configs, restore
 from tiering import EARLIEST, LATEST, Topic, assert_same, findings, metric, rows, spawn, wait_finding
 
 from harness import wire
-from harness.commands import vltava
+from harness.commands import run_vltava, vltava
 from harness.processes import REPLICATED, binary, free_ports, replicated_on, wait_for
 from harness.secure import SecureCluster, password
 from harness.topics import consume, deliver, produce
@@ -400,6 +400,27 @@ def test_adoption_discards_the_points_of_a_clone(start, files, tmp_path):
     new = start(files)
     restore(new)
     assert values(new, "orders") == ["original"]
+
+
+@pytest.mark.long
+def test_a_forecast_counts_the_points_that_a_shorter_grace_period_deletes(start, files):
+    cluster = start(files, **BACKUP, vltava_remote_storage_sweep_interval_ms="200")
+    topic = Topic(cluster, **UNTIERED)
+    for _ in range(4):
+        topic.write(5, 100)
+        wait_point(files)
+    said = spawn(cluster, f"topics delete {topic.name} --timeout 60").communicate()[1]
+    [undo] = re.findall("to undo: vltava (.*)", said)
+    run_vltava(*undo.split())
+    topic.assert_readable()
+
+    set_default(cluster, "vltava.backup.interval.ms=3600000")
+    wait_for("the last point", lambda: time.time() * 1000 - points(files)[-1] > 5000)
+    before = len(points(files))
+    shorten = "configs set broker default vltava.remote.storage.deletion.grace.ms=7 --timeout 60"
+    [lost] = re.findall(r"the backup will lose (\d+) points", spawn(cluster, shorten).communicate()[1])
+    assert int(lost) == before - 1
+    wait_for("the expiry", lambda: len(points(files)) == 1, 60)
 
 
 @pytest.mark.long

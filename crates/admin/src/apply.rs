@@ -7,8 +7,9 @@ mod check;
 mod desired;
 mod execution;
 mod file;
+mod forecast;
 mod plan;
-mod requests;
+pub(crate) mod requests;
 mod state;
 mod step;
 #[cfg(test)]

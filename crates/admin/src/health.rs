@@ -16,6 +16,7 @@ mod verdict;
 pub use collection::{MAX_TRANSACTION_AGE_SECONDS, Target, check_stop, check_stop_with_racks, collect};
 pub use diagnosis::defaults::findings as notes_on_defaults;
 pub use facts::{Check, Facts};
+pub(crate) use finding::shell_words;
 pub use finding::{Finding, Severity};
 pub use production::{Item, checklist};
 pub use stopping::{Effect, Harm, StopError, StopImpact};

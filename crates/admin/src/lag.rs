@@ -25,12 +25,12 @@ use crate::progress::{Offsets, Progress};
 pub const FETCH_VERSION: i16 = 12;
 
 /// A larger batch arrives only as the first of a response, in one of the later rounds.
-const PARTITION_FETCH_BYTES: i32 = 32 * 1024;
+pub(crate) const PARTITION_FETCH_BYTES: i32 = 32 * 1024;
 const FETCH_BYTES: i32 = 4 * 1024 * 1024;
-const MAX_UNCOMPRESSED_BYTES: usize = 16 * 1024 * 1024;
+pub(crate) const MAX_UNCOMPRESSED_BYTES: usize = 16 * 1024 * 1024;
 
 /// Up to this lag, a partition may hold only transaction markers.
-const MAX_TRAILING_MARKERS: i64 = 16;
+pub(crate) const MAX_TRAILING_MARKERS: i64 = 16;
 
 const MAX_RECORD_TIMES: usize = 20_000;
 

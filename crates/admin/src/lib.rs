@@ -17,10 +17,14 @@ pub mod balancer;
 #[cfg(feature = "tools")]
 pub mod clients;
 #[cfg(feature = "tools")]
+pub mod dry_run;
+#[cfg(feature = "tools")]
 pub mod elections;
 pub mod events;
 pub mod every_node;
 pub mod failures;
+#[cfg(feature = "tools")]
+pub mod forecast;
 #[cfg(feature = "tools")]
 pub mod groups;
 #[cfg(feature = "tools")]

@@ -1,4 +1,5 @@
-//! Says which partitions and offsets a command is about to put at risk.
+//! Lists the partitions and offsets that an unclean election, an abort or one of Kafka's tools is about to put at risk.
+//! Other changes have a [forecast](crate::forecast).
 //!
 //! The command goes on even if they cannot be listed, and reports what does not exist or is not allowed itself.
 

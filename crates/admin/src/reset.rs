@@ -194,7 +194,6 @@ impl Target {
     fn warning(self, plan: &Plan, now_ms: i64) -> Option<String> {
         let moved = plan.values().filter(|change| change.old != Some(change.new)).count();
         match self {
-            Self::Shift(1..) if moved > 1 => Some(format!("warning: this skips records in {moved} partitions")),
             Self::Shift(by) if by != 0 && moved == 0 => {
                 Some("warning: no offset moves, because the log has no record in that direction".to_owned())
             }

@@ -58,9 +58,13 @@ pub enum Expiry {
 
 impl Retention {
     pub fn of(configs: &[DescribeConfigsResourceResult]) -> Self {
-        let value = |name: &str| configs.iter().find(|it| it.name.as_str() == name)?.value.as_deref().map(str::trim);
+        Self::read(|name| Some(configs.iter().find(|it| it.name.as_str() == name)?.value.as_deref()?.trim().to_owned()))
+    }
+
+    /// `value` returns a topic config's effective value.
+    pub(crate) fn read(value: impl Fn(&'static str) -> Option<String>) -> Self {
         let policy = value("cleanup.policy").unwrap_or_default();
-        let limit = |name: &str| value(name)?.parse().ok().filter(|limit| *limit >= 0 && policy.contains("delete"));
+        let limit = |name| value(name)?.parse().ok().filter(|limit| *limit >= 0 && policy.contains("delete"));
         Self {
             ms: limit("retention.ms"),
             bytes: limit("retention.bytes"),
@@ -130,7 +134,7 @@ const fn close_to(limit: i64) -> i64 {
 }
 
 /// `value * numerator / denominator`, saturating. None of them is negative.
-fn scale(value: i64, numerator: i64, denominator: i64) -> i64 {
+pub(crate) fn scale(value: i64, numerator: i64, denominator: i64) -> i64 {
     i64::try_from(i128::from(value) * i128::from(numerator) / i128::from(denominator)).unwrap_or(i64::MAX)
 }
 

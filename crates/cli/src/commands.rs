@@ -5,6 +5,7 @@ mod apply;
 mod balancer;
 mod brokers;
 mod can_stop;
+mod changing;
 mod clients;
 mod common;
 mod configs;
@@ -48,6 +49,7 @@ pub use vltava_admin::units::quantity;
 
 use crate::console::Console;
 use crate::install_links::{self, InstallLinks};
+use changing::Changing;
 pub use common::Common;
 use listing::Listing;
 

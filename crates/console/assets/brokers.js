@@ -1,6 +1,6 @@
 // Brokers: the list, and one broker's history, configs, log directories and whether it can stop.
 
-import { get, post } from "./api.js";
+import { get } from "./api.js";
 import { configsTab } from "./configs.js";
 import { h, render } from "./dom.js";
 import { UNKNOWN, bytes, compact, count, latency, percent, time } from "./format.js";
@@ -87,9 +87,9 @@ function historyTab(view) {
 function brokerConfigsTab(view) {
   const id = Number(view.parameters.id);
   return configsTab(view, {
+    kind: "broker",
     load: () => get("broker/configs", { id }, view.signal),
-    change: ({ name, source }, value, form) =>
-      post("broker/configs", { id: (form?.scope ?? source) === "cluster" ? null : id, config: name, value }),
+    target: ({ source }, form) => ({ id: (form?.scope ?? source) === "cluster" ? null : id }),
     resets: {
       broker: `Broker ${id} will use the cluster's value, or else that of its properties file or the default.`,
       cluster: "Every broker without a value of its own will use that of its properties file, or the default.",

@@ -1,21 +1,25 @@
 // The table of a topic's or a broker's configs.
 
+import { post } from "./api.js";
 import { h } from "./dom.js";
+import { forecastDialog } from "./forecast.js";
 import { table } from "./tables.js";
-import { badge, changeButton, dialog, field, live, toast } from "./widgets.js";
+import { badge, changeButton, field, live, toast } from "./widgets.js";
 
 /**
- * `load()` gives the configs, and `change(config, value, form)` sets one, or with null removes its override. `resets` says
- * what that does, by the sources that are overrides. `fields(config)` are more controls for the form that sets a value.
+ * `kind` is "topic" or "broker". `load()` gives the configs, and `target(config, form)` says whose config a change sets.
+ * `resets` says what removing an override does, by its source. `fields(config)` are more controls for the form that sets a value.
  */
-export function configsTab(view, { load, change, resets, fields }) {
+export function configsTab(view, { kind, load, target, resets, fields }) {
   let configs = null;
   const reload = () => {
     configs = null;
     if (!view.signal.aborted) list.refresh();
   };
+  const request = (config, value, form) => ({ ...target(config, form), config: config.name, value });
+  const change = (config, value, form) => ({ change: `${kind}_config`, ...request(config, value, form) });
   const submit = async (config, value, form) => {
-    await change(config, value, form);
+    await post(`${kind}/configs`, request(config, value, form));
     toast(value == null ? `Removed the override of ${config.name}.` : `Set ${config.name}.`);
     reload();
     // A broker may answer before it has applied the change.
@@ -23,7 +27,7 @@ export function configsTab(view, { load, change, resets, fields }) {
   };
   const edit = (config) => {
     const attributes = config.sensitive && { type: "password", required: true, autocomplete: "new-password" };
-    dialog({
+    forecastDialog({
       title: `Set ${config.name}`,
       action: "Save",
       content: [
@@ -31,13 +35,15 @@ export function configsTab(view, { load, change, resets, fields }) {
         field("Value", h("input", { name: "value", value: config.value, ...attributes }), unitHint(config)),
         fields?.(config),
       ],
+      change: (form) => change(config, form.value, form),
       submit: (form) => submit(config, form.value, form),
     });
   };
-  const reset = (config) => dialog({
+  const reset = (config) => forecastDialog({
     title: `Reset ${config.name}`,
     action: "Reset",
-    content: h("p", `${resets[config.source]} A shorter retention deletes records.`),
+    content: h("p", resets[config.source]),
+    change: () => change(config, null),
     submit: () => submit(config, null),
   });
   const list = live(view, 0, async () => {

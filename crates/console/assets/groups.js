@@ -3,12 +3,13 @@
 import { get, post } from "./api.js";
 import { offered, previewDialog } from "./changes.js";
 import { h } from "./dom.js";
+import { deletionDialog, effects } from "./forecast.js";
 import { UNKNOWN, compact, count, duration, latency, plural, some, time } from "./format.js";
 import { historySection, readHistory } from "./history.js";
 import { by, pageQuery, previewTable, table } from "./tables.js";
 import { parseTime, timeField } from "./times.js";
 import {
-  brokerChip, card, changeButton, dialog, field, groupLink, heading, href, integer, live, notice, position, select, stateBadge,
+  brokerChip, card, changeButton, field, groupLink, heading, href, integer, live, notice, position, select, stateBadge,
   tile, toast, topicLink,
 } from "./widgets.js";
 
@@ -185,7 +186,7 @@ export function resetOffsets(name, topics, refresh, note) {
       if (partitions.length > 0 && !values.topic && topics.length > 1) throw new Error("choose the topic of these partitions");
       return post("group/preview", { name, topic: values.topic || null, partitions, ...target.read(values) });
     },
-    show: ({ partitions, warnings }) => [warnings.map((warning) => notice(warning)), previewTable(partitions, {
+    show: ({ partitions, warnings, forecast }) => [warnings.map((warning) => notice(warning)), effects(forecast), previewTable(partitions, {
       Partition: (row) => `${row.topic}-${row.partition}`,
       "#Now": by((row) => row.old, count),
       "#New": by((row) => row.new, (value) => h("strong", count(value))),
@@ -208,10 +209,9 @@ function readPartitions(text) {
 }
 
 function deleteGroup(name) {
-  dialog({
+  deletionDialog({
     title: "Delete group",
-    action: "Delete",
-    isDangerous: true,
+    change: { change: "delete_group", name },
     content: h("p", "This deletes ", h("strong.name", name), " and its committed offsets. It cannot be undone."),
     submit: async () => {
       await post("group/delete", { name });

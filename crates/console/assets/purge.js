@@ -3,6 +3,7 @@
 import { post } from "./api.js";
 import { previewDialog } from "./changes.js";
 import { h } from "./dom.js";
+import { effects } from "./forecast.js";
 import { count, plural } from "./format.js";
 import { by, previewTable } from "./tables.js";
 import { parseTime, timeField } from "./times.js";
@@ -37,8 +38,9 @@ export function purgeRecords(name, partition, purged) {
       [offset.hidden, moment.hidden] = ["offset", "time"].map((limit) => before.value !== limit);
     },
     preview: load,
-    show: ({ partitions }) => [
+    show: ({ partitions, forecast }) => [
       h("p", "This deletes the records of ", h("strong.name", name), " below the new start offsets. It cannot be undone."),
+      effects(forecast),
       previewTable(partitions, {
         Partition: (row) => `${name}-${row.partition}`,
         "#New start offset": by((row) => row.new, count),

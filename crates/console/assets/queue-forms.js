@@ -3,6 +3,7 @@
 import { post } from "./api.js";
 import { announce, previewDialog, remarks } from "./changes.js";
 import { h } from "./dom.js";
+import { deletionDialog } from "./forecast.js";
 import { count } from "./format.js";
 import { PLACES, positionFields } from "./groups.js";
 import { by, previewTable } from "./tables.js";
@@ -55,15 +56,11 @@ export function configureQueue(name, configs, refresh) {
   });
 }
 
-export function deleteQueue(name, { counts }) {
-  dialog({
+export function deleteQueue(name) {
+  deletionDialog({
     title: "Delete queue",
-    action: "Delete",
-    isDangerous: true,
-    content: [
-      h("p", "This deletes ", h("strong.name", name), " and its progress. It cannot be undone. Its topics, dead letters and settings stay."),
-      counts?.is_empty === false && notice(`it has unfinished records: ${count(counts.waiting)} waiting and ${count(counts.delayed)} delayed`),
-    ],
+    change: { change: "delete_group", name },
+    content: h("p", "This deletes ", h("strong.name", name), " and its progress. It cannot be undone. Its topics, dead letters and settings stay."),
     submit: async () => {
       await post("queue/delete", { name });
       location.hash = href("queues");

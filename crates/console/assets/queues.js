@@ -46,7 +46,7 @@ export function queuePage(view) {
     href("topic", { name: topic, partition: String(partition), from: "offset", at: start });
   let [configs, charts] = [{}, null];
   const actions = offered(view, "group", name, (offers, queue) => queue && [
-    offers.delete && changeButton("Delete queue", () => deleteQueue(name, queue), { class: "danger", ...whileEmpty(queue) }),
+    offers.delete && changeButton("Delete queue", () => deleteQueue(name), { class: "danger", ...whileEmpty(queue) }),
     offers.reset && queue.topics.length > 0 && changeButton("Reset offsets",
       () => resetOffsets(name, queue.topics, content.refresh, "The queue also forgets its delivery counts."), { ...whileEmpty(queue) }),
     offers.configure && changeButton("Configure", () => configureQueue(name, configs, settings.firstChild.refresh)),

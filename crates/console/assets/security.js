@@ -2,9 +2,10 @@
 
 import { get, post } from "./api.js";
 import { h, render } from "./dom.js";
+import { deletionDialog, forecastDialog } from "./forecast.js";
 import { bytes } from "./format.js";
 import { table } from "./tables.js";
-import { badge, changeButton, dialog, field, heading, live, select, tabs } from "./widgets.js";
+import { badge, changeButton, field, heading, live, select, tabs } from "./widgets.js";
 
 export function securityPage(view) {
   return [heading("Security"), tabs(view, {}, { ACLs: aclsTab, Users: usersTab, Quotas: quotasTab })];
@@ -24,7 +25,7 @@ function aclsTab(view) {
       Type: (acl) => acl.resource_type,
       Resource: (acl) => h("span.row", h("code", acl.resource_name), acl.pattern_type === "PREFIXED" && badge("prefix")),
       Host: (acl) => acl.host,
-      "#": (acl) => mayChange && removal(view, list, describe(acl), "acls/delete", acl),
+      "#": (acl) => mayChange && removal(view, list, describe(acl), "acls/delete", acl, "remove_acl"),
     }, "No ACLs found.", { noun: "ACLs" }));
   });
   return [add, list];
@@ -37,7 +38,7 @@ function addAcl(operations, submit) {
     if (target.value === "CLUSTER") form.elements.resource_name.value = "kafka-cluster";
   };
   const text = (name, attributes) => h("input", { name, required: true, ...attributes });
-  const form = dialog({
+  const form = forecastDialog({
     title: "Add ACL",
     action: "Add",
     content: [
@@ -48,6 +49,7 @@ function addAcl(operations, submit) {
       field("Resource name", text("resource_name"), "The literal * matches every resource of the type."),
       h("div.columns", field("Permission", select({ name: "permission" }, ["ALLOW", "DENY"])), field("Operation", operation)),
     ],
+    change: (acl) => ({ change: "add_acl", ...acl }),
     submit,
   });
 }
@@ -62,10 +64,10 @@ function usersTab(view) {
       Mechanism: (user) => user.mechanism,
       "#Iterations": (user) => user.iterations,
       "#": ({ name, mechanism }) =>
-        mayChange && removal(view, list, `the ${mechanism} credential of ${name}`, "users", { name, mechanism, password: null }),
+        mayChange && removal(view, list, `the ${mechanism} credential of ${name}`, "users", { name, mechanism, password: null }, "delete_credential"),
     }, "No SCRAM users found.", { noun: "users" }));
   });
-  const setPassword = () => dialog({
+  const setPassword = () => forecastDialog({
     title: "Add a user or change a password",
     action: "Save",
     content: [
@@ -73,6 +75,7 @@ function usersTab(view) {
       field("Password", h("input", { name: "password", type: "password", required: true, autocomplete: "new-password" })),
       field("Mechanism", select({ name: "mechanism" }, ["SCRAM-SHA-512", "SCRAM-SHA-256"])),
     ],
+    change: ({ name, mechanism }) => ({ change: "set_password", name, mechanism }),
     submit: (credential) => change(view, list, "users", credential),
   });
   return [add, list];
@@ -100,11 +103,10 @@ async function change(view, list, path, body) {
   setTimeout(() => view.signal.aborted || list.refresh(), 1000);
 }
 
-function removal(view, list, what, path, body) {
-  const confirm = () => dialog({
+function removal(view, list, what, path, body, kind) {
+  const confirm = () => deletionDialog({
     title: "Delete",
-    action: "Delete",
-    isDangerous: true,
+    change: { change: kind, ...body },
     content: h("p", "This deletes ", h("strong.name", what), "."),
     submit: () => change(view, list, path, body),
   });

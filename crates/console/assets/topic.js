@@ -5,6 +5,7 @@ import { offered } from "./changes.js";
 import { topicClients } from "./clients.js";
 import { configsTab } from "./configs.js";
 import { h } from "./dom.js";
+import { deletionDialog, forecastDialog } from "./forecast.js";
 import { bytes, compact, count, duration } from "./format.js";
 import { readHistory } from "./history.js";
 import { produceRecord } from "./produce.js";
@@ -12,7 +13,7 @@ import { purgeRecords } from "./purge.js";
 import { recordsTab } from "./records.js";
 import { by, table } from "./tables.js";
 import {
-  badge, brokerChip, changeButton, dialog, field, groupLink, heading, href, live, notice, stateBadge, tabs, toast,
+  badge, brokerChip, changeButton, field, groupLink, heading, href, live, notice, stateBadge, tabs, toast,
 } from "./widgets.js";
 
 const CHARTS = [
@@ -99,33 +100,34 @@ function consumersTab(view) {
 function topicConfigsTab(view) {
   const { name } = view.parameters;
   return configsTab(view, {
+    kind: "topic",
     load: () => get("topic/configs", { name }, view.signal),
-    change: (config, value) => post("topic/configs", { name, config: config.name, value }),
+    target: () => ({ name }),
     resets: { topic: "The topic will use the broker's value." },
   });
 }
 
 function addPartitions(name, current) {
   const input = h("input", { name: "count", type: "number", min: current + 1, value: current + 1, required: true });
-  dialog({
+  forecastDialog({
     title: "Add partitions",
     action: "Add",
-    content: field("New number of partitions", input, "Keys will map to other partitions. The number cannot be lowered."),
+    content: field("New number of partitions", input, "The number cannot be lowered."),
+    change: (values) => ({ change: "partitions", name, count: Number(values.count) }),
     submit: (values) => post("topic/partitions", { name, count: Number(values.count) }),
   });
 }
 
 function deleteTopic(name, { mirror }) {
-  dialog({
+  deletionDialog({
     title: "Delete topic",
-    action: "Delete",
-    isDangerous: true,
+    change: { change: "delete_topic", name },
     content: [
       h("p", "This deletes ", h("strong.name", name), " and all its records. It cannot be undone."),
       mirror && h("p", `While mirror ${mirror} runs and selects it, it is copied again from what the source still has.`),
       name === "_schemas" && h("p", "It holds the schema registry. Records with a schema can then no longer be decoded."),
-      field("Type the topic's name", h("input", { name: "confirmation", required: true, autocapitalize: "off" })),
     ],
+    fields: field("Type the topic's name", h("input", { name: "confirmation", required: true, autocapitalize: "off" })),
     submit: async ({ confirmation }) => {
       await post("topic/delete", { name, confirmation });
       toast(`Deleted ${name}.`);

@@ -8,6 +8,7 @@ mod connect;
 mod consoles;
 mod events;
 mod findings;
+mod forecast;
 mod groups;
 mod history;
 mod jobs;
@@ -64,6 +65,7 @@ pub fn routes() -> Router<Arc<Shared>> {
             .route("/api/cluster", get(overview::cluster))
             .route("/api/consoles", get(consoles::list))
             .route("/api/findings", get(findings::list))
+            .route("/api/forecast", post(forecast::read))
             .route("/api/events", get(events::list))
             .route("/api/history", get(history::read))
             .route("/api/throughput", get(overview::throughput))

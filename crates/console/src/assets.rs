@@ -24,6 +24,7 @@ const FILES: &[(&str, &[u8])] = embed![
     "dom.js",
     "events.js",
     "findings.js",
+    "forecast.js",
     "format.js",
     "groups.js",
     "history.js",

@@ -27,6 +27,8 @@ use crate::findings::Findings;
 const DESCRIBE_CLUSTER_VERSION: i16 = 2;
 const LIST_OFFSETS_VERSION: i16 = 7;
 
+pub const CLIENT_ID: &str = "vltava-console";
+
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 pub const READ_TIMEOUT: Duration = Duration::from_secs(5);
 const EXAMINATION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -104,7 +106,7 @@ impl Cluster {
     }
 
     pub fn clients(&self) -> Clients {
-        let settings = [("bootstrap.servers", self.bootstrap.as_str()), ("client.id", "vltava-console")];
+        let settings = [("bootstrap.servers", self.bootstrap.as_str()), ("client.id", CLIENT_ID)];
         Clients { settings: settings.into_iter().collect(), security: self.security.clone(), limit: CHANGE_TIMEOUT }
     }
 
@@ -309,7 +311,7 @@ pub fn address(host: &str, port: i32) -> String {
 }
 
 fn options(timeout: Duration) -> Options {
-    Options { client_id: "vltava-console".to_owned(), connect_timeout: CONNECT_TIMEOUT, timeout, ..Options::default() }
+    Options { client_id: CLIENT_ID.to_owned(), connect_timeout: CONNECT_TIMEOUT, timeout, ..Options::default() }
 }
 
 fn unreachable(address: &str, error: ClientError) -> Error {

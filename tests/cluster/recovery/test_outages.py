@@ -143,7 +143,7 @@ def test_an_operator_accepts_the_loss_of_one_partition(make_cluster):
     assert "gone-0 may lose the records" in done.stderr
     assert list(write(cluster, 1, "gone")) == [0]
     assert_healed(cluster, written)
-    assert "deleting orders-0: offsets 0 to 5" in run_vltava("topics", "delete", TOPIC, "-b", cluster.bootstrap).stderr
+    assert "orders will lose all 6 records" in run_vltava("topics", "delete", TOPIC, "-b", cluster.bootstrap).stderr
 
 
 @pytest.mark.long

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use vltava_acl::Operation;
+use vltava_client::admin::{ConfigChange, ConfigResourceType};
 use vltava_client::{Admin, AdminError, ApiError, ClientError};
 use vltava_protocol::make;
 use vltava_protocol::messages::create_partitions_request::CreatePartitionsTopic;
@@ -55,18 +56,18 @@ pub fn new_partitions(name: &str, count: i32) -> CreatePartitionsTopic {
 
 pub fn new_configs(resource: &Resource, alterations: &[Alteration]) -> AlterConfigsResource {
     let (kind, name) = resource.on_wire();
-    let configs = alterations.iter().map(|alteration| {
+    changed_configs(kind, &name, &Vec::from_iter(alterations.iter().map(Alteration::change)))
+}
+
+pub fn changed_configs(kind: ConfigResourceType, name: &str, changes: &[ConfigChange]) -> AlterConfigsResource {
+    let configs = changes.iter().map(|change| {
         make!(AlterableConfig {
-            name: alteration.name.as_str().into(),
-            config_operation: if alteration.to.is_some() { SET } else { DELETE },
-            value: alteration.to.as_deref().map(Into::into),
+            name: change.name.as_str().into(),
+            config_operation: if change.value.is_some() { SET } else { DELETE },
+            value: change.value.as_deref().map(Into::into),
         })
     });
-    make!(AlterConfigsResource {
-        resource_type: kind as i8,
-        resource_name: name.as_str().into(),
-        configs: configs.collect(),
-    })
+    make!(AlterConfigsResource { resource_type: kind as i8, resource_name: name.into(), configs: configs.collect() })
 }
 
 pub async fn create_topics(

@@ -7,8 +7,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use vltava_acl::{AclBinding, AclFilter, Authorizer};
 use vltava_client::admin::{ConfigResourceType, QuotaEntity, ScramIterations};
 use vltava_client::{Admin, AdminError, ApiError};
-use vltava_metadata::configs::{ConfigSource, CopyClass, copy_class, topic_config};
-use vltava_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
+use vltava_metadata::configs::{ConfigSource, CopyClass, copy_class};
 use vltava_schema::Level;
 use vltava_schema_client::{Client, Error, Registered, Version};
 use vltava_security::sasl::ScramMechanism;
@@ -18,21 +17,10 @@ use super::desired::{Desired, FileError, Resource};
 use super::plan::is_internal;
 use super::requests::{BATCH, has_denial};
 use crate::failures::cannot;
+use crate::forecast::Levels;
 use crate::lookup::topic_name;
 
 const CONCURRENT_REQUESTS: usize = 8;
-
-/// The topic configs whose change can cost records, each with the broker config behind it.
-pub(super) const GUARDED: [(&str, &str); 8] = [
-    ("cleanup.policy", "log.cleanup.policy"),
-    ("retention.ms", "log.retention.ms"),
-    ("retention.bytes", "log.retention.bytes"),
-    ("local.retention.ms", "log.local.retention.ms"),
-    ("local.retention.bytes", "log.local.retention.bytes"),
-    ("delete.retention.ms", "log.cleaner.delete.retention.ms"),
-    ("min.compaction.lag.ms", "log.cleaner.min.compaction.lag.ms"),
-    ("remote.storage.enable", "remote.storage.enable"),
-];
 
 #[derive(Default)]
 pub struct State {
@@ -66,8 +54,8 @@ pub struct State {
 pub struct Configs {
     /// Its overrides. A secret's value is `None`.
     pub own: BTreeMap<String, Option<String>>,
-    /// The values that the guarded configs have without an override, by their names for topics.
-    pub(super) inherited: BTreeMap<&'static str, String>,
+    /// With the values that it inherits, for the configs that decide what topics keep.
+    pub(super) levels: Levels,
 }
 
 impl State {
@@ -248,15 +236,6 @@ async fn is_unused(admin: &mut Admin, caller: Option<&str>) -> bool {
     caller.is_some_and(|caller| authorizer.super_users.contains(caller))
 }
 
-/// A config's value in the unit of the topic config behind it.
-pub(super) fn in_topics_unit(name: &str, value: &str) -> String {
-    match (name.rsplit('.').next(), value.trim().parse::<i64>()) {
-        (Some("hours"), Ok(hours)) => hours.saturating_mul(3_600_000).to_string(),
-        (Some("minutes"), Ok(minutes)) => minutes.saturating_mul(60_000).to_string(),
-        _ => value.to_owned(),
-    }
-}
-
 /// Whether a move of replicas sets the config, and removes it afterwards.
 pub(super) fn is_transient(name: &str) -> bool {
     copy_class(name) == CopyClass::Placement
@@ -280,7 +259,7 @@ impl Resource {
         if let Self::Broker(id) = self { Some(*id) } else { None }
     }
 
-    const fn source(&self) -> i8 {
+    pub(super) const fn source(&self) -> i8 {
         match self {
             Self::Cluster => ConfigSource::DynamicDefaultBroker.code(),
             Self::Broker(_) => ConfigSource::DynamicBroker.code(),
@@ -309,37 +288,23 @@ async fn read_configs(
             let outcome = ApiError::check(result.error_code, result.error_message.as_ref());
             let own = result.configs.iter().filter(|entry| entry.config_source == resource.source());
             let own = own.map(|entry| (entry.name.to_string(), entry.value.as_deref().map(str::to_owned))).collect();
-            let inherited = match resource {
-                Resource::Cluster => inherited_by_cluster(admin).await?,
-                _ => inherited(resource, &result.configs),
+            let levels = match resource {
+                Resource::Cluster => levels_of_cluster(admin).await?,
+                _ => Levels::of(&result.configs),
             };
-            all.push((resource.clone(), outcome.map(|()| Configs { own, inherited })));
+            all.push((resource.clone(), outcome.map(|()| Configs { own, levels })));
         }
     }
     Ok(all)
 }
 
 /// Only a broker knows its properties file, so the first one stands for all.
-async fn inherited_by_cluster(admin: &mut Admin) -> anyhow::Result<BTreeMap<&'static str, String>> {
+async fn levels_of_cluster(admin: &mut Admin) -> anyhow::Result<Levels> {
     let brokers = admin.describe_cluster(false).await.map_err(cannot("list brokers"))?.brokers;
     let broker = Resource::Broker(brokers.first().context("the cluster has no broker")?.broker_id);
     let results = admin.describe_configs(broker.broker(), &[broker.on_wire()]).await;
     let results = results.map_err(cannot(format!("read the configs of {broker}")))?;
-    Ok(results.first().map(|result| inherited(&Resource::Cluster, &result.configs)).unwrap_or_default())
-}
-
-fn inherited(resource: &Resource, entries: &[DescribeConfigsResourceResult]) -> BTreeMap<&'static str, String> {
-    let value = |(key, broker_key): (&'static str, &'static str)| {
-        let entry = entries.iter().find(|entry| entry.name.as_str() == key || entry.name.as_str() == broker_key)?;
-        // The sources' codes rise as their precedence falls. Within a source, the first synonym takes precedence.
-        let synonyms = entry.synonyms.iter().filter(|synonym| synonym.source > resource.source());
-        let value = match synonyms.filter(|synonym| synonym.value.is_some()).min_by_key(|synonym| synonym.source) {
-            Some(synonym) => in_topics_unit(synonym.name.as_str(), synonym.value.as_deref()?),
-            None => topic_config(key)?.default?.to_owned(),
-        };
-        Some((key, value))
-    };
-    GUARDED.into_iter().filter_map(value).collect()
+    Ok(results.first().map(|result| Levels::of(&result.configs).for_all_brokers()).unwrap_or_default())
 }
 
 async fn read_levels<'a>(

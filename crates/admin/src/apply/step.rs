@@ -1,7 +1,7 @@
 //! One step of a plan, and its description.
 
 use vltava_acl::AclBinding;
-use vltava_client::admin::QuotaEntity;
+use vltava_client::admin::{ConfigChange, QuotaEntity};
 use vltava_schema::Level;
 use vltava_schema_client::Definition;
 use vltava_security::sasl::ScramMechanism;
@@ -146,6 +146,10 @@ impl Step {
 }
 
 impl Alteration {
+    pub(super) fn change(&self) -> ConfigChange {
+        ConfigChange { name: self.name.clone(), value: self.to.clone() }
+    }
+
     fn describe(&self) -> String {
         let name = &self.name;
         match (&self.from, &self.to) {

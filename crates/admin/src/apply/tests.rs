@@ -2,9 +2,11 @@
 
 use expect_test::{Expect, expect};
 use vltava_acl::AclBinding;
+use vltava_metadata::configs::ConfigSource;
 use vltava_security::sasl::ScramMechanism;
 
 use super::{Configs, Desired, FileError, Resource, State, plan};
+use crate::forecast::Levels;
 
 fn read(text: &str) -> Result<Desired, FileError> {
     let mut desired = Desired::default();
@@ -17,16 +19,14 @@ fn acls(text: &str) -> Vec<AclBinding> {
 }
 
 fn cluster() -> State {
-    let configs = |own: &[(&str, Option<&str>)]| Configs {
-        own: own.iter().map(|(name, value)| ((*name).to_owned(), value.map(str::to_owned))).collect(),
-        inherited: [
-            ("cleanup.policy", "delete"),
-            ("retention.ms", "100"),
-            ("retention.bytes", "-1"),
-            ("local.retention.ms", "-2"),
-        ]
-        .map(|(name, value)| (name, value.to_owned()))
-        .into(),
+    let configs = |source: ConfigSource, own: &[(&str, Option<&str>)]| {
+        let mut levels = Levels::default();
+        levels.set(ConfigSource::StaticBroker.code(), "log.retention.ms", Some("100"));
+        own.iter().for_each(|(name, value)| levels.set(source.code(), name, *value));
+        Configs {
+            own: own.iter().map(|(name, value)| ((*name).to_owned(), value.map(str::to_owned))).collect(),
+            levels,
+        }
     };
     let mut state = State { caller: Some("User:me".to_owned()), ..State::default() };
     for (name, own) in [
@@ -36,10 +36,10 @@ fn cluster() -> State {
         ("_schemas", vec![]),
     ] {
         state.topics.insert(name.to_owned(), vec![2, 2]);
-        state.configs.insert(Resource::Topic(name.to_owned()), configs(&own));
+        state.configs.insert(Resource::Topic(name.to_owned()), configs(ConfigSource::DynamicTopic, &own));
     }
-    state.configs.insert(Resource::Cluster, configs(&[]));
-    state.configs.insert(Resource::Broker(1), configs(&[("ssl.key.password", None)]));
+    state.configs.insert(Resource::Cluster, configs(ConfigSource::DynamicDefaultBroker, &[]));
+    state.configs.insert(Resource::Broker(1), configs(ConfigSource::DynamicBroker, &[("ssl.key.password", None)]));
     state.users = ["me", "bob"].map(|name| (name.to_owned(), [(ScramMechanism::Sha512, 8192)].into())).into();
     let granted =
         "acls: [{principal: me, operations: all, cluster: true}, {principal: bob, operations: read, topic: a}]";
@@ -129,11 +129,13 @@ fn no_flag_allows_some_steps() {
         ("topics: [{name: __consumer_offsets}]", "internal topic"),
         ("users: [{name: new, password: <hidden>}]", "no password yet"),
         ("configs: {cluster: {ssl.key.password: <hidden>}}", "not set yet"),
-        ("users: [{name: me, password: {env: A}, mechanisms: scram-sha-256}]", "logs in as that user"),
+        ("users: [{name: me, password: {env: A}, mechanisms: scram-sha-256}]", "no longer log in"),
         ("acls: [{principal: me, operations: read, topic: a}]", "no longer change ACLs"),
         ("acls: [{principal: '*', permission: deny, operations: alter, cluster: true}]", "no longer change ACLs"),
     ] {
-        let refusals = plan(&read(text).unwrap(), &cluster(), false).refusals(true);
+        let mut plan = plan(&read(text).unwrap(), &cluster(), false);
+        plan.judge(&cluster().facts(String::new()));
+        let refusals = plan.refusals(true);
         assert!(refusals.first().is_some_and(|line| line.starts_with("f:1: ") && line.contains(cause)), "{text}");
     }
 }

@@ -106,7 +106,7 @@ async fn queues_of(mut admin: Admin, id: i32) -> Result<Vec<(String, (usize, Sha
 }
 
 /// With the last error of a single group.
-async fn coordinated_by(
+pub(crate) async fn coordinated_by(
     mut admin: Admin,
     id: i32,
     topic: Option<&str>,
@@ -135,7 +135,7 @@ async fn coordinated_by(
 }
 
 /// Asks each leader on its own, so that a silent one hides only its partitions.
-async fn read_ends(
+pub(crate) async fn read_ends(
     admin: &mut Admin,
     partitions: &BTreeSet<&Partition>,
     limit: Duration,

@@ -8,9 +8,10 @@ use serde_json::json;
 use vltava_acl::{
     AclBinding, AclFilter, CLUSTER_NAME, Operation, PatternFilter, PatternType, Permission, ResourceType, WILDCARD,
 };
+use vltava_admin::forecast::Change;
 
 use super::report::Report;
-use super::{Common, Listing, Outcome};
+use super::{Changing, Common, Listing, Outcome, changing};
 use crate::acl_names;
 use crate::console::Console;
 use crate::failures::{Failures, cannot};
@@ -57,7 +58,7 @@ pub struct Add {
     #[arg(long, default_value = WILDCARD, value_parser = acl_names::host)]
     host: String,
     #[command(flatten)]
-    common: Common,
+    common: Changing,
 }
 
 #[derive(Debug, Args)]
@@ -74,7 +75,10 @@ pub struct Delete {
     prefix: bool,
     #[arg(long)]
     host: Option<String>,
-    /// List the ACLs without deleting them.
+    /// Only the ACLs that allow, or only those that deny.
+    #[arg(long, value_name = "allow|deny", value_parser = permission)]
+    permission: Option<Permission>,
+    /// List the ACLs and say what their deletion would do, without deleting them.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -129,7 +133,12 @@ async fn add(arguments: &Add, permission: Permission, console: &mut Console<'_>)
         }
     }
     acls.iter().try_for_each(AclBinding::validate)?;
-    let results = arguments.common.admin(console).await?.create_acls(&acls).await.map_err(cannot("create ACLs"))?;
+    let mut admin = arguments.common.admin(console).await?;
+    let changes = Vec::from_iter(acls.iter().cloned().map(Change::AddAcl));
+    if !arguments.common.announce(&changes, &mut admin, console).await? {
+        return Ok(());
+    }
+    let results = admin.create_acls(&acls).await.map_err(cannot("create ACLs"))?;
     let mut failures = Failures::to("create");
     let created = acls.into_iter().zip(results).filter_map(|(acl, result)| failures.check(&acl, result).map(|()| acl));
     let created: Vec<AclBinding> = created.collect();
@@ -140,7 +149,7 @@ async fn add(arguments: &Add, permission: Permission, console: &mut Console<'_>)
 }
 
 async fn delete(arguments: Delete, console: &mut Console<'_>) -> Outcome {
-    let Delete { principal, operation, resources, prefix, host, dry_run, common } = arguments;
+    let Delete { principal, operation, resources, prefix, host, permission, dry_run, common } = arguments;
     let has_resource = !resources.all().is_empty();
     ensure!(has_resource || principal.is_some(), "name a --principal or a resource whose ACLs to delete");
     let pattern_type = match (prefix, has_resource) {
@@ -148,14 +157,22 @@ async fn delete(arguments: Delete, console: &mut Console<'_>) -> Outcome {
         (false, true) => PatternFilter::Only(PatternType::Literal),
         (false, false) => PatternFilter::Any,
     };
-    let filters = resources.filters(&AclFilter { pattern_type, principal, host, operation, ..AclFilter::default() });
+    let base = AclFilter { pattern_type, principal, host, operation, permission, ..AclFilter::default() };
+    let filters = resources.filters(&base);
     let mut admin = common.admin(console).await?;
     let mut matches = vec![];
-    if dry_run {
-        for filter in &filters {
-            matches.push(Ok(admin.describe_acls(filter).await.map_err(cannot("list ACLs"))?));
+    for filter in &filters {
+        match admin.describe_acls(filter).await {
+            Ok(found) => matches.push(Ok(found)),
+            Err(error) if dry_run => return Err(cannot("list ACLs")(error)),
+            // The deletion reports its own error.
+            Err(_) => break,
         }
-    } else {
+    }
+    let changes = Vec::from_iter(matches.iter().flatten().flatten().cloned().map(Change::RemoveAcl));
+    changing::announce(&changes, !dry_run, &mut admin, &common, console).await?;
+    if !dry_run {
+        admin.restart_time_limit();
         matches = admin.delete_acls(&filters).await.map_err(cannot("delete ACLs"))?;
     }
     let mut failures = Failures::to("delete the ACLs of");
@@ -177,6 +194,10 @@ async fn delete(arguments: Delete, console: &mut Console<'_>) -> Outcome {
         common.show(&report(acls), console)?;
     }
     failures.finish()
+}
+
+fn permission(text: &str) -> Result<Permission, &'static str> {
+    Permission::ALL.iter().copied().find(|it| it.name().eq_ignore_ascii_case(text)).ok_or("use allow or deny")
 }
 
 async fn find(filters: &[AclFilter], common: &Common, console: &mut Console<'_>) -> anyhow::Result<Vec<AclBinding>> {

@@ -14,7 +14,7 @@ use vltava_schema_client::Client;
 
 use super::registry::Registry;
 use super::report::{Format, Report};
-use super::{Common, Outcome, moves};
+use super::{Common, Outcome, changing, moves};
 use crate::console::Console;
 use crate::{input, password, text_file};
 
@@ -64,15 +64,18 @@ pub async fn run(arguments: &Arguments, console: &mut Console<'_>) -> anyhow::Re
     } else {
         None
     };
-    let state = State::read(&mut admin, registry.as_ref(), &desired, caller(common)?).await?;
+    let caller = changing::caller(common)?;
+    let state = State::read(&mut admin, registry.as_ref(), &desired, caller.principal).await?;
     for warning in &state.warnings {
         console.complain(format_args!("warning: {warning}"))?;
     }
-    let plan = apply::plan(&desired, &state, arguments.prune);
+    let mut plan = apply::plan(&desired, &state, arguments.prune);
     if !plan.steps.is_empty() || common.output != Format::Table {
         // A closed pipe must not pass for success.
         common.show(&report(&plan), console).map_err(|error| anyhow!("cannot print the plan: {error}"))?;
     }
+    let forecast = Box::pin(plan.forecast(&mut admin, &state, caller.client_id)).await;
+    changing::warn(&forecast, arguments.check, console)?;
     let changes = format!("{} change{}", plan.drift(), if plan.drift() == 1 { "" } else { "s" });
     for missing in &state.missing_passwords {
         console.complain(format_args!("warning: {missing}"))?;
@@ -103,6 +106,7 @@ pub async fn run(arguments: &Arguments, console: &mut Console<'_>) -> anyhow::Re
     if !arguments.yes {
         confirm(arguments, console).await?;
     }
+    changing::show_undo(&forecast, common, console)?;
     for steps in plan.stages() {
         let taken = take(steps, &mut admin, registry.as_ref(), common, console).await;
         taken.map_err(|error| anyhow!("{error:#}\nearlier steps were taken; run the command again for the rest"))?;
@@ -176,16 +180,6 @@ fn read_source(source: Source<'_>, purpose: Purpose, directory: &Path) -> anyhow
         Purpose::Config => Ok(text.trim_end_matches(['\r', '\n']).to_owned()),
         Purpose::Schema => Ok(text_file::normalize_line_endings(&text)),
     }
-}
-
-/// The principal that this command acts as, where its settings show that.
-fn caller(common: &Common) -> anyhow::Result<Option<String>> {
-    let target = common.target(&[])?;
-    let name = match target.security().sasl() {
-        Some(sasl) => sasl.scram_credential().map(|(name, _)| name).or(common.settings(&[])?.remove("sasl.username")),
-        None => (!target.is_secured()).then(|| "ANONYMOUS".to_owned()),
-    };
-    Ok(name.map(|name| format!("User:{name}")))
 }
 
 fn report(plan: &Plan) -> Report {

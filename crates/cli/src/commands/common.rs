@@ -104,6 +104,17 @@ impl Common {
         Ok(target)
     }
 
+    /// The options with which another command reaches the same cluster as the same user.
+    pub(super) fn connection_options(&self) -> Vec<String> {
+        let given = [
+            ("bootstrap-server", self.bootstrap_server.as_ref()),
+            ("command-config", self.command_config.as_ref().filter(|file| !file.is_empty())),
+            // An empty one turns off the current profile, and so do brokers.
+            ("profile", self.profile.as_ref().filter(|name| !name.is_empty() || self.bootstrap_server.is_none())),
+        ];
+        given.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", value?))).collect()
+    }
+
     /// `--timeout`.
     pub(super) fn limit(&self) -> Duration {
         Duration::from_secs(self.timeout.min(u32::MAX.into()))

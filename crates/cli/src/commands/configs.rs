@@ -2,13 +2,14 @@
 
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::{Value, json};
+use vltava_admin::forecast::Change;
 use vltava_admin::units::config_text;
 use vltava_client::admin::{ConfigChange, ConfigResourceType};
 use vltava_client::{Admin, AdminError, ApiError};
 use vltava_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 
 use super::report::Report;
-use super::{Common, Listing, Outcome, config};
+use super::{Changing, Listing, Outcome, config};
 use crate::console::Console;
 use crate::failures::cannot;
 use crate::ignored_configs;
@@ -29,7 +30,7 @@ pub enum Command {
     /// Set configs. Durations and sizes may have units, as in retention.ms=7d or retention.bytes=10GB.
     Set {
         #[command(flatten)]
-        common: Common,
+        common: Changing,
         #[command(flatten)]
         entity: Entity,
         #[arg(required = true, value_name = "NAME=VALUE", value_parser = config)]
@@ -38,7 +39,7 @@ pub enum Command {
     /// Set configs back to their defaults.
     Unset {
         #[command(flatten)]
-        common: Common,
+        common: Changing,
         #[command(flatten)]
         entity: Entity,
         #[arg(required = true)]
@@ -107,12 +108,8 @@ impl Entity {
         if matches!(self.kind, Kind::Broker | Kind::BrokerLogger) { self.entity.parse().ok() } else { None }
     }
 
-    async fn announce_losses(&self, changes: &[ConfigChange], admin: &mut Admin, console: &mut Console<'_>) -> Outcome {
-        if self.kind == Kind::Topic && changes.iter().any(|change| RETENTION.contains(&change.name.as_str())) {
-            let topic = std::slice::from_ref(&self.entity);
-            crate::losses::of_topics(admin, topic, "changing the retention of", console).await?;
-        }
-        Ok(())
+    fn change(&self, changes: &[ConfigChange]) -> Change {
+        Change::Configs { kind: self.resource_type(), name: self.name().to_owned(), changes: changes.to_vec() }
     }
 
     async fn alter(&self, changes: &[ConfigChange], admin: &mut Admin) -> Result<(), AdminError> {
@@ -133,7 +130,9 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
             let set = |(name, value)| ConfigChange { name, value: Some(value) };
             let changes: Vec<ConfigChange> = configs.into_iter().map(set).collect();
             let mut admin = common.admin(console).await?;
-            entity.announce_losses(&changes, &mut admin, console).await?;
+            if !common.announce(&[entity.change(&changes)], &mut admin, console).await? {
+                return Ok(());
+            }
             entity.alter(&changes, &mut admin).await.map_err(cannot(format!("set configs of {}", entity.entity)))?;
             let resource = (entity.resource_type(), entity.name());
             ignored_configs::warn(&mut admin, entity.broker(), resource, &changes, console).await?;
@@ -143,7 +142,9 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
             let unset = |name| ConfigChange { name, value: None };
             let changes: Vec<ConfigChange> = names.into_iter().map(unset).collect();
             let mut admin = common.admin(console).await?;
-            entity.announce_losses(&changes, &mut admin, console).await?;
+            if !common.announce(&[entity.change(&changes)], &mut admin, console).await? {
+                return Ok(());
+            }
             let outcome = entity.alter(&changes, &mut admin).await;
             outcome.map_err(cannot(format!("unset configs of {}", entity.entity)))?;
             Ok(console.complain(format_args!("unset {} of {}", list(&changes), entity.entity))?)

@@ -9,6 +9,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use vltava_admin::events::printable;
 use vltava_admin::failures::some_of;
+use vltava_admin::forecast::Change;
 use vltava_admin::groups::overview::{self, Reader};
 use vltava_admin::groups::{Group, Row, rebalances};
 use vltava_admin::lag::Lag;
@@ -19,7 +20,7 @@ use vltava_protocol::messages::list_groups_response::ListedGroup;
 
 use super::report::{Format, Report};
 use super::reset::ResetOptions;
-use super::{Common, Listing, Outcome};
+use super::{Changing, Common, Listing, Outcome};
 use crate::console::Console;
 use crate::failures::{Failures, cannot};
 use crate::time_limit::restart_if_answered;
@@ -54,7 +55,7 @@ pub enum Command {
     /// Delete groups without members, with all their offsets.
     Delete {
         #[command(flatten)]
-        common: Common,
+        common: Changing,
         #[arg(required = true)]
         groups: Vec<String>,
     },
@@ -105,10 +106,14 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
         }
         Command::Reset { common, group, options } => {
             let mut admin = common.admin(console).await?;
-            common.show(&options.run(&mut admin, &group, console).await?, console)
+            common.show(&options.run(&mut admin, &group, &common, console).await?, console)
         }
         Command::Delete { common, groups } => {
             let mut admin = common.admin(console).await?;
+            let changes = Vec::from_iter(groups.iter().cloned().map(Change::DeleteGroup));
+            if !common.announce(&changes, &mut admin, console).await? {
+                return Ok(());
+            }
             let mut failures = Failures::to("delete");
             for group in groups {
                 let outcome = admin.delete_group(&group).await;

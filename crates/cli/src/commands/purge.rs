@@ -3,10 +3,11 @@
 use anyhow::Context as _;
 use clap::Args;
 use serde_json::json;
+use vltava_admin::forecast::Change;
 use vltava_admin::purge::{self, Plan};
 
 use super::report::Report;
-use super::{Common, Outcome};
+use super::{Common, Outcome, changing};
 use crate::console::Console;
 use crate::place::{Place, place};
 
@@ -37,12 +38,13 @@ pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
     let offsets = Vec::from_iter(changed.map(|(index, change)| (*index, change.new)));
     if offsets.is_empty() {
         console.complain("there are no such records")?;
-    } else if execute {
-        let ends = offsets.iter().map(|(index, offset)| ((topic.clone(), *index), *offset)).collect();
-        crate::losses::of_deletion(&mut admin, &ends, console).await?;
-        purge::apply(&mut admin, &topic, &topic_id, &offsets).await.with_context(failed)?;
     } else {
-        console.complain("nothing is deleted without --execute")?;
+        let change = Change::Purge { topic: topic.clone(), starts: offsets.iter().copied().collect() };
+        changing::announce(&[change], execute, &mut admin, &common, console).await?;
+        match execute {
+            true => purge::apply(&mut admin, &topic, &topic_id, &offsets).await.with_context(failed)?,
+            false => console.complain("nothing is deleted without --execute")?,
+        }
     }
     let mut report = Report::new(&["topic", "partition", "old_start_offset", "new_start_offset", "deleted", "left"]);
     for (index, change) in partitions {

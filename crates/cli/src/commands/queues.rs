@@ -6,12 +6,13 @@ mod views;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
+use vltava_admin::forecast::Change;
 use vltava_admin::queues;
 
 use super::configs::value_text;
 use super::report::Report;
 use super::reset::ResetOptions;
-use super::{Common, Listing, Outcome};
+use super::{Changing, Common, Listing, Outcome};
 use crate::console::Console;
 use crate::failures::{Failures, cannot};
 use crate::place::{Place, place};
@@ -43,7 +44,7 @@ pub enum Command {
     /// Delete queues without members. Their topics, dead letters and settings stay.
     Delete {
         #[command(flatten)]
-        common: Common,
+        common: Changing,
         #[arg(required = true)]
         queues: Vec<String>,
     },
@@ -112,10 +113,14 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
         Command::Reset(Reset { queue: Queue { common, name }, options }) => {
             let mut admin = common.admin(console).await?;
             admin.describe_share_group(&name).await.map_err(cannot(format!("describe {name}")))?;
-            common.show(&options.run(&mut admin, &name, console).await?, console)
+            common.show(&options.run(&mut admin, &name, &common, console).await?, console)
         }
         Command::Delete { common, queues } => {
             let (mut admin, mut failures) = (common.admin(console).await?, Failures::to("delete"));
+            let changes = Vec::from_iter(queues.iter().cloned().map(Change::DeleteGroup));
+            if !common.announce(&changes, &mut admin, console).await? {
+                return Ok(());
+            }
             for queue in &queues {
                 let outcome = queues::delete(&mut admin, queue, console).await;
                 restart_if_answered(&mut admin, &outcome);

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use anyhow::ensure;
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Value, json};
+use vltava_admin::forecast::Change;
 use vltava_admin::units::config_text;
 use vltava_client::Admin;
 use vltava_client::admin::QuotaEntity;
 
 use super::report::Report;
-use super::{Common, Listing, Outcome, config};
+use super::{Changing, Listing, Outcome, config};
 use crate::console::Console;
 use crate::failures::cannot;
 
@@ -30,7 +31,7 @@ pub enum Command {
         #[command(flatten)]
         entity: Entity,
         #[command(flatten)]
-        common: Common,
+        common: Changing,
     },
     /// Remove quotas.
     Unset {
@@ -40,7 +41,7 @@ pub enum Command {
         #[command(flatten)]
         entity: Entity,
         #[command(flatten)]
-        common: Common,
+        common: Changing,
     },
 }
 
@@ -72,7 +73,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
         }
         Command::Set { quotas, entity, common } => {
             let changes: Vec<_> = quotas.into_iter().map(|(key, limit)| (key, Some(limit))).collect();
-            common.show(&alter(&mut common.admin(console).await?, &entity.parts(), &changes).await?, console)
+            alter(&mut common.admin(console).await?, &entity.parts(), &changes, &common, console).await
         }
         Command::Unset { mut quotas, entity, common } => {
             let (mut admin, entity) = (common.admin(console).await?, entity.parts());
@@ -86,7 +87,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
                 quotas.extend(current.into_keys());
             }
             let changes: Vec<_> = quotas.into_iter().map(|key| (key, None)).collect();
-            common.show(&alter(&mut admin, &entity, &changes).await?, console)
+            alter(&mut admin, &entity, &changes, &common, console).await
         }
     }
 }
@@ -103,11 +104,21 @@ async fn all(admin: &mut Admin) -> anyhow::Result<BTreeMap<QuotaEntity, BTreeMap
     admin.describe_client_quotas(&[], false).await.map_err(cannot("list quotas"))
 }
 
-async fn alter(admin: &mut Admin, entity: &QuotaEntity, changes: &[(String, Option<f64>)]) -> anyhow::Result<Report> {
+async fn alter(
+    admin: &mut Admin,
+    entity: &QuotaEntity,
+    changes: &[(String, Option<f64>)],
+    common: &Changing,
+    console: &mut Console<'_>,
+) -> Outcome {
+    let change = Change::Quota { entity: entity.clone(), limits: changes.to_vec() };
+    if !common.announce(&[change], admin, console).await? {
+        return Ok(());
+    }
     admin.alter_client_quotas(entity, changes, false).await.map_err(cannot("change quotas"))?;
     let mut report = report();
     changes.iter().for_each(|(key, limit)| report.push(row(entity, key, *limit)));
-    Ok(report)
+    common.show(&report, console)
 }
 
 fn report() -> Report {

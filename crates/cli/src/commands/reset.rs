@@ -2,11 +2,13 @@
 
 use clap::{ArgGroup, Args};
 use serde_json::json;
+use vltava_admin::forecast::Change;
 use vltava_admin::reset::{self, Target};
 use vltava_client::Admin;
 use vltava_host::clock;
 
 use super::report::Report;
+use super::{Common, changing};
 use crate::console::Console;
 
 #[derive(Debug, Args)]
@@ -31,10 +33,18 @@ pub struct ResetOptions {
 }
 
 impl ResetOptions {
-    pub async fn run(&self, admin: &mut Admin, group: &str, console: &mut Console<'_>) -> anyhow::Result<Report> {
+    pub async fn run(
+        &self,
+        admin: &mut Admin,
+        group: &str,
+        common: &Common,
+        console: &mut Console<'_>,
+    ) -> anyhow::Result<Report> {
         let target = self.to.or(self.shift_by.map(Target::Shift)).expect("the group of options is required");
         let kind = reset::kind_of(admin, group).await?;
         let plan = reset::plan_chosen(admin, group, kind, &self.topics, &self.partitions, target, console).await?;
+        let change = Change::Reset { group: group.to_owned(), plan: plan.clone() };
+        changing::announce(&[change], self.execute, admin, common, console).await?;
         match self.execute {
             true => reset::apply(admin, group, kind, &reset::new_offsets(&plan)).await?,
             false => console.complain("nothing is changed without --execute")?,

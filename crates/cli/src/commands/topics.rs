@@ -8,6 +8,7 @@ use anyhow::{Context as _, ensure};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use vltava_admin::elections::Elections;
+use vltava_admin::forecast::Change;
 use vltava_admin::moves::replication::Replication;
 use vltava_admin::{schemas, topics};
 use vltava_client::AdminError;
@@ -15,7 +16,7 @@ use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
 use vltava_types::ErrorCode;
 
 use super::report::{Format, Report};
-use super::{Common, Listing, Outcome, config, moves, registry};
+use super::{Changing, Common, Listing, Outcome, config, moves, registry};
 use crate::console::Console;
 use crate::failures::{Failures, cannot};
 use crate::lookup::{find_topics, topic_name};
@@ -51,7 +52,7 @@ pub enum Command {
     /// Raise the number of partitions of a topic.
     Grow {
         #[command(flatten)]
-        common: Common,
+        common: Changing,
         topic: String,
         /// The new number of partitions.
         #[arg(short, long)]
@@ -72,7 +73,7 @@ pub enum Command {
     /// Delete topics with all their records.
     Delete {
         #[command(flatten)]
-        common: Common,
+        common: Changing,
         #[arg(required = true)]
         topics: Vec<String>,
         /// Allow deleting _schemas, and with it the schema registry.
@@ -133,7 +134,12 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
         Command::Show(arguments) => Box::pin(show::run(arguments, console)).await,
         Command::Create(arguments) => create(arguments, console).await,
         Command::Grow { common, topic, partitions } => {
-            let grown = topics::grow(&mut common.admin(console).await?, &topic, partitions).await;
+            let mut admin = common.admin(console).await?;
+            let change = Change::Partitions { topic: topic.clone(), count: partitions };
+            if !common.announce(&[change], &mut admin, console).await? {
+                return Ok(());
+            }
+            let grown = topics::grow(&mut admin, &topic, partitions).await;
             grown.map_err(cannot(format!("grow {topic}")))?;
             Ok(console.complain(format_args!("{topic} has {partitions} partitions now"))?)
         }
@@ -159,7 +165,10 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
                 );
             }
             let mut admin = common.admin(console).await?;
-            crate::losses::of_topics(&mut admin, &topics, "deleting", console).await?;
+            let changes = Vec::from_iter(topics.iter().cloned().map(Change::DeleteTopic));
+            if !common.announce(&changes, &mut admin, console).await? {
+                return Ok(());
+            }
             let outcomes = topics::delete(&mut admin, &topics, delete_schemas).await;
             let mut failures = Failures::to("delete");
             for (topic, outcome) in outcomes.map_err(cannot(format!("delete {}", topics.join(", "))))? {

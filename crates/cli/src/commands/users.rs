@@ -3,13 +3,14 @@
 use anyhow::ensure;
 use clap::{Args, Subcommand};
 use serde_json::json;
+use vltava_admin::forecast::Change;
 use vltava_client::Admin;
 use vltava_client::admin::{ScramChange, ScramIterations};
 use vltava_security::sasl::{ScramMechanism, scram};
 use vltava_types::ErrorCode;
 
 use super::report::Report;
-use super::{Common, Listing, Outcome};
+use super::{Changing, Listing, Outcome};
 use crate::console::Console;
 use crate::failures::{Failures, cannot};
 use crate::password;
@@ -32,7 +33,7 @@ pub struct User {
     #[arg(long, value_parser = mechanism)]
     mechanism: Option<ScramMechanism>,
     #[command(flatten)]
-    common: Common,
+    common: Changing,
 }
 
 #[derive(Debug, Args)]
@@ -68,11 +69,19 @@ async fn list(common: &Listing, console: &mut Console<'_>) -> Outcome {
 
 async fn set(arguments: &Set, console: &mut Console<'_>) -> Outcome {
     let Set { password_file, iterations, user } = arguments;
-    let password = password::read(password_file.as_deref(), console).await?;
+    let password = match user.common.dry_run {
+        true => String::new(),
+        false => password::read(password_file.as_deref(), console).await?,
+    };
     let mut admin = user.common.admin(console).await?;
+    let mechanisms = Vec::from_iter(ScramMechanism::ALL.into_iter().filter(|mechanism| user.selects(*mechanism)));
+    let changes = mechanisms.iter().map(|&mechanism| Change::SetPassword { user: user.name.clone(), mechanism });
+    if !user.common.announce(&Vec::from_iter(changes), &mut admin, console).await? {
+        return Ok(());
+    }
     let mut report = Report::new(&["user", "mechanism", "result"]);
     let mut failures = Failures::to("set");
-    for mechanism in ScramMechanism::ALL.into_iter().filter(|mechanism| user.selects(*mechanism)) {
+    for mechanism in mechanisms {
         let change = ScramChange::Set { mechanism, password: &password, iterations: *iterations };
         let outcome = admin.alter_scram_credentials(&user.name, &[change]).await;
         if failures.check(user.credential(mechanism), outcome).is_some() {
@@ -100,6 +109,10 @@ async fn delete(user: &User, console: &mut Console<'_>) -> Outcome {
         user.name,
         user.mechanism.map_or("SCRAM", |it| it.name())
     );
+    let changes = stored.keys().map(|&mechanism| Change::DeleteCredential { user: user.name.clone(), mechanism });
+    if !user.common.announce(&Vec::from_iter(changes), &mut admin, console).await? {
+        return Ok(());
+    }
     let mut report = Report::new(&["user", "mechanism", "result"]);
     let mut failures = Failures::to("delete");
     for mechanism in stored.into_keys() {

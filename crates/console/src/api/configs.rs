@@ -114,7 +114,7 @@ pub async fn values(
     Ok(result.configs.into_iter().filter_map(|it| Some((it.name.to_string(), it.value?.to_string()))).collect())
 }
 
-fn change(name: String, text: Option<&str>) -> Result<ConfigChange, Error> {
+pub fn change(name: String, text: Option<&str>) -> Result<ConfigChange, Error> {
     let value = text.map(|text| config_value(&name, text)).transpose()?;
     Ok(ConfigChange { name, value })
 }

@@ -4,10 +4,11 @@ use axum::Json;
 use axum::http::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
+use vltava_admin::forecast::Change;
 use vltava_admin::place::Place;
 use vltava_admin::purge;
 
-use super::{Long, Reply, done};
+use super::{Long, Reply, done, forecast};
 use crate::Error;
 use crate::cluster::READ_TIMEOUT;
 use crate::sessions::User;
@@ -40,7 +41,7 @@ enum Limit {
     Time(Long),
 }
 
-pub async fn preview(User { cluster, .. }: User, Json(wanted): Json<Wanted>) -> Reply {
+pub async fn preview(User { cluster, name: user, .. }: User, Json(wanted): Json<Wanted>) -> Reply {
     let before = match wanted.before {
         Limit::Offset(Long(offset)) => Place::Offset(offset),
         Limit::Time(Long(time)) => Place::Time(time.max(0)),
@@ -48,10 +49,12 @@ pub async fn preview(User { cluster, .. }: User, Json(wanted): Json<Wanted>) -> 
     };
     let mut admin = cluster.admin_within(READ_TIMEOUT).await?;
     let plan = purge::plan(&mut admin, &wanted.name, wanted.partition, before).await.map_err(explain)?;
+    let starts = plan.partitions.iter().map(|(partition, change)| (*partition, change.new)).collect();
+    let forecast = forecast::of(Change::Purge { topic: wanted.name, starts }, &mut admin, user).await;
     let rows = plan.partitions.iter().map(|(partition, change)| {
         json!({ "partition": partition, "start": Long(change.start), "new": Long(change.new), "end": Long(change.end) })
     });
-    Ok(Json(json!({ "topic_id": plan.topic_id, "partitions": Vec::from_iter(rows) })))
+    Ok(Json(json!({ "topic_id": plan.topic_id, "partitions": Vec::from_iter(rows), "forecast": forecast })))
 }
 
 pub async fn apply(User { cluster, .. }: User, Json(confirmed): Json<Confirmed>) -> Reply {

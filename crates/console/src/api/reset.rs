@@ -5,11 +5,12 @@ use axum::http::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
 use vltava_admin::failures::{Failed, Mistake};
+use vltava_admin::forecast::Change;
 use vltava_admin::place::Place;
 use vltava_admin::reset::{self, NoOffsets};
 use vltava_client::{AdminError, ApiError};
 
-use super::{Long, Reply, done};
+use super::{Long, Reply, done, forecast};
 use crate::Error;
 use crate::sessions::User;
 
@@ -43,7 +44,7 @@ enum Target {
     Shift(Long),
 }
 
-pub async fn preview(User { cluster, .. }: User, Json(wanted): Json<Wanted>) -> Reply {
+pub async fn preview(User { cluster, name: user, .. }: User, Json(wanted): Json<Wanted>) -> Reply {
     let Wanted { name, topic, partitions, target } = wanted;
     let (mut admin, mut warnings) = (cluster.admin().await?, Vec::<String>::new());
     let kind = reset::kind_of(&mut admin, &name).await.map_err(cause)?;
@@ -51,11 +52,14 @@ pub async fn preview(User { cluster, .. }: User, Json(wanted): Json<Wanted>) -> 
         .await
         .map_err(|error| refusal(error, target))?;
     let basis = reset::basis(&mut admin, kind, &reset::new_offsets(&plan)).await.map_err(cause)?;
+    let forecast = forecast::of(Change::Reset { group: name, plan: plan.clone() }, &mut admin, user).await;
     let rows = plan.into_iter().map(|((topic, partition), change)| {
         let (old, new, end) = (change.old.map(Long), Long(change.new), Long(change.end));
         json!({ "topic": topic, "partition": partition, "old": old, "new": new, "end": end })
     });
-    Ok(Json(json!({ "partitions": rows.collect::<Vec<_>>(), "warnings": warnings, "basis": basis })))
+    Ok(Json(
+        json!({ "partitions": rows.collect::<Vec<_>>(), "warnings": warnings, "basis": basis, "forecast": forecast }),
+    ))
 }
 
 pub async fn apply(User { cluster, .. }: User, Json(Confirmed { name, offsets, basis }): Json<Confirmed>) -> Reply {

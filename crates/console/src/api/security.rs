@@ -118,7 +118,7 @@ impl TryFrom<Acl> for AclBinding {
     }
 }
 
-fn named<T: Copy>(all: &[T], name: fn(T) -> &'static str, wanted: &str) -> Result<T, Error> {
+pub fn named<T: Copy>(all: &[T], name: fn(T) -> &'static str, wanted: &str) -> Result<T, Error> {
     all.iter().copied().find(|value| name(*value) == wanted).ok_or_else(|| {
         let names: Vec<_> = all.iter().copied().map(name).collect();
         Error::invalid(format!("{wanted:?} is not one of {}", names.join(", ")))

@@ -1,9 +1,8 @@
 //! The steps for quotas, users and ACLs. They keep the caller's own access.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
 
-use vltava_acl::{AclBinding, AclSet, CLUSTER_NAME, Operation, Permission, Requester, Resource, ResourceType};
+use vltava_acl::{AclBinding, Permission};
 use vltava_security::sasl::{ScramMechanism, scram};
 
 use crate::apply::desired::{Desired, login_names, quota_entity};
@@ -68,9 +67,8 @@ pub fn users(desired: &Desired, state: &State, prune: bool) -> Vec<Step> {
             steps.push(Step { obstacle, is_refresh: iterations.is_some(), ..Step::new(stage, place, change) });
         }
         for &mechanism in stored.keys().filter(|mechanism| !wanted.contains(*mechanism)) {
-            let obstacle = is_caller.then(|| "this command logs in as that user; run it as another".to_owned());
             let change = Change::DeleteCredential { user: name.clone(), mechanism };
-            steps.push(Step { obstacle, ..Step::deletion(Stage::Users, place, change) });
+            steps.push(Step::deletion(Stage::Users, place, change));
         }
     }
     for (name, stored) in &state.users {
@@ -96,24 +94,10 @@ pub fn acls(desired: &Desired, state: &State, prune: bool) -> Vec<Step> {
     // The first ACL on the cluster can close it to all others, so the caller's grants go into the first request.
     added.sort_by_key(|(acl, _)| (acl.permission == Permission::Deny, state.caller.as_ref() != Some(&acl.principal)));
     let mut steps = Vec::from_iter(added.into_iter().map(add));
-    let mut result = BTreeSet::from_iter(listed.keys());
     for acl in current.iter().filter(|acl| !listed.contains_key(*acl)) {
         let place = desired.principals.get(&acl.principal);
         if place.is_some() || (prune && !is_protected(&acl.principal, desired, state)) {
             steps.push(Step::deletion(Stage::OldAcls, place, Change::RemoveAcl(acl.clone())));
-        } else {
-            result.insert(acl);
-        }
-    }
-    if let Some(caller) = &state.caller
-        && may_change_acls(caller, current.iter(), state)
-        && !may_change_acls(caller, result.into_iter(), state)
-    {
-        let is_on_cluster = |step: &&mut Step| matches!(&step.change, Change::AddAcl(acl) | Change::RemoveAcl(acl) if acl.resource_type == ResourceType::Cluster);
-        if let Some(step) = steps.iter_mut().rfind(is_on_cluster) {
-            step.obstacle = Some(format!(
-                "{caller}, who runs this command, could no longer change ACLs; allow it ALTER on the cluster, or run it as another user"
-            ));
         }
     }
     steps
@@ -123,11 +107,4 @@ pub fn acls(desired: &Desired, state: &State, prune: bool) -> Vec<Step> {
 fn is_protected(principal: &str, desired: &Desired, state: &State) -> bool {
     let is_paused = principal.strip_prefix("User:").is_some_and(|name| desired.paused_users.contains(name));
     is_paused || state.caller.as_deref() == Some(principal) || state.authorizer.super_users.contains(principal)
-}
-
-fn may_change_acls<'a>(principal: &str, acls: impl Iterator<Item = &'a AclBinding>, state: &State) -> bool {
-    let acls: AclSet = acls.filter(|acl| acl.resource_type == ResourceType::Cluster).cloned().collect();
-    let requester = Requester { principal, address: Ipv4Addr::UNSPECIFIED.into() };
-    let cluster = Resource { resource_type: ResourceType::Cluster, name: CLUSTER_NAME };
-    state.authorizer.decide(&acls, requester, Operation::Alter, cluster).is_allowed()
 }

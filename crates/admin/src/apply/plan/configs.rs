@@ -1,11 +1,11 @@
-//! Which configs differ, and whether changing them can cost records.
+//! Which configs differ.
 
 use std::collections::BTreeSet;
 
 use vltava_metadata::configs::{ConfigDef, broker_config, group_config, split_list, topic_config};
 
 use crate::apply::desired::{HIDDEN, Resource, Settings};
-use crate::apply::state::{Configs, GUARDED, in_topics_unit, is_transient};
+use crate::apply::state::{Configs, is_transient};
 use crate::apply::step::{Alteration, Change, Stage, Step};
 
 pub fn step(resource: &Resource, settings: &Settings, current: &Configs, is_cluster_unused: bool) -> Option<Step> {
@@ -15,7 +15,8 @@ pub fn step(resource: &Resource, settings: &Settings, current: &Configs, is_clus
     }
     let is_topic = matches!(resource, Resource::Topic(_));
     let removed = alterations.iter().find(|alteration| !is_topic && alteration.to.is_none());
-    let lost = loss(is_topic, &alterations, current).filter(|_| is_topic || !is_cluster_unused);
+    let changes = Vec::from_iter(alterations.iter().map(Alteration::change));
+    let lost = current.levels.shortening(resource.source(), &changes).filter(|_| is_topic || !is_cluster_unused);
     let danger = lost.or(removed.map(|removed| format!("deletes {}", removed.name)));
     let is_hidden =
         |alteration: &Alteration| alteration.to.is_some() && current.own.get(&alteration.name) == Some(&None);
@@ -80,53 +81,4 @@ fn is_same(definition: Option<&ConfigDef>, one: &str, other: &str) -> bool {
 
 fn policies(text: &str) -> BTreeSet<String> {
     split_list(text).into_iter().collect()
-}
-
-/// Compares effective values, so that adding or removing an override counts too. An unknown value counts as a loss.
-fn loss(is_topic: bool, alterations: &[Alteration], current: &Configs) -> Option<String> {
-    let alteration = |name: &str| alterations.iter().find(|alteration| alteration.name == name);
-    let stored = |name: &str| current.own.get(name).cloned().flatten();
-    let altered = |name: &str| alteration(name).map_or_else(|| stored(name), |alteration| alteration.to.clone());
-    let effective = |key: &'static str, own: &dyn Fn(&str) -> Option<String>| {
-        let value = names(is_topic, key).into_iter().find_map(|name| Some(in_topics_unit(name, &own(name)?)));
-        value.or_else(|| current.inherited.get(key).cloned())
-    };
-    let (before, after) = (|key: &'static str| effective(key, &stored), |key: &'static str| effective(key, &altered));
-    GUARDED.into_iter().find_map(|(key, _)| {
-        let name = names(is_topic, key).into_iter().find(|name| alteration(name).is_some())?;
-        match key {
-            "cleanup.policy" => {
-                let is_kept = before(key).zip(after(key)).is_some_and(|(old, new)| policies(&old) == policies(&new));
-                (!is_kept).then(|| format!("changes {name}"))
-            }
-            "remote.storage.enable" => {
-                let is_on =
-                    |value: Option<String>| value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
-                (is_on(before(key)) && !is_on(after(key))).then(|| format!("turns off {name}"))
-            }
-            _ => {
-                // The broker refuses a value that is no number, with a better message.
-                let is_malformed = after(key).is_some_and(|value| value.trim().parse::<i64>().is_err());
-                let is_kept = extent(key, &before).zip(extent(key, &after)).is_some_and(|(old, new)| old <= new);
-                (!is_kept && !is_malformed).then(|| format!("shortens {name}"))
-            }
-        }
-    })
-}
-
-/// The names under which a topic or a broker sets a guarded config, in order of precedence.
-fn names(is_topic: bool, key: &'static str) -> Vec<&'static str> {
-    match GUARDED.into_iter().find(|(topic, _)| !is_topic && *topic == key) {
-        Some(("retention.ms", broker)) => vec![broker, "log.retention.minutes", "log.retention.hours"],
-        Some((_, broker)) => vec![broker],
-        None => vec![key],
-    }
-}
-
-/// How much a limit keeps. A negative one keeps everything, except that a local one of -2 is the total limit.
-fn extent(key: &'static str, value: &dyn Fn(&'static str) -> Option<String>) -> Option<u64> {
-    match (value(key)?.trim().parse::<i64>().ok()?, key.strip_prefix("local.")) {
-        (-2, Some(total)) => extent(total, value),
-        (limit, _) => Some(u64::try_from(limit).unwrap_or(u64::MAX)),
-    }
 }

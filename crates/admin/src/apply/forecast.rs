@@ -1,0 +1,59 @@
+//! The forecast of a plan.
+
+use vltava_client::Admin;
+
+use super::plan::Plan;
+use super::state::State;
+use super::step::{Alteration, Change, Step};
+use crate::forecast::{self, Caller, Facts, Forecast};
+
+impl Plan {
+    /// Says what the plan will do, and refuses the steps that lock out the caller, whose client has this id.
+    pub async fn forecast(&mut self, admin: &mut Admin, state: &State, client_id: String) -> Forecast {
+        let (mut facts, changes) = (state.facts(client_id), Vec::from_iter(self.steps.iter().filter_map(change)));
+        forecast::gather(admin, &changes, &mut facts).await;
+        self.judge(&facts)
+    }
+
+    pub(super) fn judge(&mut self, facts: &Facts) -> Forecast {
+        let judged = self.steps.iter_mut().filter_map(|step| Some((change(step)?, step)));
+        let (changes, mut steps): (Vec<_>, Vec<_>) = judged.unzip();
+        let forecast = forecast::forecast(&changes, facts);
+        for effect in forecast.effects.iter().filter(|effect| effect.locks_out_caller) {
+            if let Some(last) = effect.causes.last() {
+                steps[*last].obstacle.get_or_insert_with(|| format!("{}, so you could not undo it", effect.text));
+            }
+        }
+        forecast
+    }
+}
+
+impl State {
+    /// What is known without further requests.
+    pub(super) fn facts(&self, client_id: String) -> Facts {
+        let mut facts = Facts::new(Caller { principal: self.caller.clone(), client_id });
+        if let Some(acls) = &self.acls {
+            facts.set_access(self.authorizer.clone(), acls.iter().cloned().collect());
+        }
+        facts
+    }
+}
+
+/// Passwords are left out: they are new, or are set again on every run.
+fn change(step: &Step) -> Option<forecast::Change> {
+    Some(match &step.change {
+        Change::Configs { resource, alterations } => {
+            let (kind, name) = resource.on_wire();
+            forecast::Change::Configs { kind, name, changes: alterations.iter().map(Alteration::change).collect() }
+        }
+        Change::Partitions { topic, to, .. } => forecast::Change::Partitions { topic: topic.clone(), count: *to },
+        Change::DeleteTopic(name) => forecast::Change::DeleteTopic(name.clone()),
+        Change::Quota { entity, limits } => forecast::Change::Quota { entity: entity.clone(), limits: limits.clone() },
+        Change::DeleteCredential { user, mechanism } => {
+            forecast::Change::DeleteCredential { user: user.clone(), mechanism: *mechanism }
+        }
+        Change::AddAcl(acl) => forecast::Change::AddAcl(acl.clone()),
+        Change::RemoveAcl(acl) => forecast::Change::RemoveAcl(acl.clone()),
+        _ => return None,
+    })
+}

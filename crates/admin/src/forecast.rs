@@ -1,0 +1,168 @@
+//! Says what changes will do to a cluster as it is now (ADR 35). The command line, `apply` and the console only show that.
+//!
+//! [`gather`] asks the cluster for [`Facts`], and [`forecast`] is a pure function of the changes and those facts.
+//! A harmless change has no effects. A fact that is missing is a gap, and never an error.
+
+mod access;
+mod connections;
+mod facts;
+mod gather;
+mod levels;
+mod losses;
+mod quotas;
+mod rules;
+#[cfg(test)]
+mod tests;
+mod topics;
+mod undo;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use vltava_acl::AclBinding;
+use vltava_client::Admin;
+use vltava_client::admin::{ConfigChange, ConfigResourceType, QuotaEntity};
+use vltava_security::sasl::ScramMechanism;
+
+use crate::events::printable;
+use crate::reset;
+pub use facts::{Caller, Facts};
+pub use gather::gather;
+pub use levels::Levels;
+pub use undo::Command;
+
+/// The most effects, and the most commands, that are shown.
+const MAX_LINES: usize = 20;
+
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Change {
+    /// A broker's `name` is its id, or is empty for the default of all brokers.
+    Configs {
+        kind: ConfigResourceType,
+        name: String,
+        changes: Vec<ConfigChange>,
+    },
+    DeleteTopic(String),
+    /// `starts` are the partitions' new log start offsets.
+    Purge {
+        topic: String,
+        starts: BTreeMap<i32, i64>,
+    },
+    /// `count` is the new number of partitions.
+    Partitions {
+        topic: String,
+        count: i32,
+    },
+    Reset {
+        group: String,
+        plan: reset::Plan,
+    },
+    /// Also of a queue.
+    DeleteGroup(String),
+    AddAcl(AclBinding),
+    RemoveAcl(AclBinding),
+    SetPassword {
+        user: String,
+        mechanism: ScramMechanism,
+    },
+    DeleteCredential {
+        user: String,
+        mechanism: ScramMechanism,
+    },
+    /// `None` removes a limit.
+    Quota {
+        entity: QuotaEntity,
+        limits: Vec<(String, Option<f64>)>,
+    },
+}
+
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Forecast {
+    /// Those that lock out the caller come first.
+    pub effects: Vec<Effect>,
+    /// The commands that take back the harmful changes, as far as that is possible.
+    pub undo: Vec<Command>,
+    /// What could not be found out.
+    pub gaps: Vec<String>,
+    /// Not even the topics and configs are known, so a change without effects may still be harmful.
+    pub has_failed: bool,
+}
+
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Effect {
+    /// One line, which does not begin with a name.
+    pub text: String,
+    /// The indexes of the changes that bring it about.
+    pub causes: Vec<usize>,
+    /// The caller could not take the change back.
+    pub locks_out_caller: bool,
+}
+
+/// Gathers the facts, and returns the forecast.
+pub async fn ask(admin: &mut Admin, changes: &[Change], caller: Caller) -> Forecast {
+    let mut facts = Facts::new(caller);
+    gather(admin, changes, &mut facts).await;
+    forecast(changes, &facts)
+}
+
+/// The effects of making all of `changes`.
+#[must_use]
+pub fn forecast(changes: &[Change], facts: &Facts) -> Forecast {
+    let after = facts.configs.after(changes);
+    let mut effects = topics::effects(changes, facts, &after);
+    effects.extend(losses::of_groups(changes, facts));
+    effects.extend(losses::of_backups(changes, facts, &after));
+    effects.extend(connections::effects(changes, facts, &after));
+    effects.extend(access::of_acls(changes, facts));
+    effects.extend(access::of_credentials(changes, facts));
+    effects.extend(quotas::effects(changes, facts));
+    effects.sort_by_key(|effect| !effect.locks_out_caller);
+    let harmful = BTreeSet::from_iter(effects.iter().flat_map(|effect| &effect.causes));
+    let undo = harmful.into_iter().flat_map(|index| undo::commands(&changes[*index], facts)).collect();
+    let gaps = facts.gaps.iter().map(|gap| printable(gap)).collect();
+    Forecast { effects, undo, gaps, has_failed: facts.has_failed }
+}
+
+impl Forecast {
+    /// The effects as they are shown.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        first_lines(self.effects.iter().map(|effect| effect.text.clone()), "effect")
+    }
+
+    /// The commands for a shell. `connection` has the options that select the cluster.
+    #[must_use]
+    pub fn undo_lines(&self, connection: &[String]) -> Vec<String> {
+        first_lines(self.undo.iter().map(|command| command.line(connection)), "command")
+    }
+}
+
+impl Effect {
+    fn new(causes: &[usize], text: String) -> Self {
+        Self { text: printable(&text), causes: causes.to_vec(), locks_out_caller: false }
+    }
+
+    fn lockout(causes: &[usize], text: String) -> Self {
+        Self { locks_out_caller: true, ..Self::new(causes, text) }
+    }
+}
+
+fn first_lines(mut lines: impl Iterator<Item = String>, noun: &str) -> Vec<String> {
+    let mut shown = Vec::from_iter(lines.by_ref().take(MAX_LINES));
+    let more = lines.count();
+    if more > 0 {
+        shown.push(format!("and {}", counted(more as i64, &format!("more {noun}"))));
+    }
+    shown
+}
+
+fn counted(count: i64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// The indexes of the changes that pass a test.
+fn causes(changes: &[Change], is_cause: impl Fn(&Change) -> bool) -> Vec<usize> {
+    (0..changes.len()).filter(|index| is_cause(&changes[*index])).collect()
+}

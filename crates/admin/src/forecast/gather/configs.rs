@@ -1,0 +1,80 @@
+//! Reads the few configs that a forecast judges.
+
+use std::collections::BTreeMap;
+
+use futures::future::join_all;
+use vltava_acl::Operation;
+use vltava_client::ApiError;
+use vltava_client::admin::ConfigResourceType;
+use vltava_protocol::make;
+use vltava_protocol::messages::DescribeConfigsRequest;
+use vltava_protocol::messages::describe_configs_request::DescribeConfigsResource;
+
+use super::{Found, Round, needs_facts};
+use crate::forecast::facts::Facts;
+use crate::forecast::levels::NAMES;
+use crate::forecast::{Change, Levels};
+
+const DESCRIBE_CONFIGS_VERSION: i16 = 4;
+const TOPICS_PER_REQUEST: usize = 200;
+
+pub async fn read(round: &Round<'_>, changes: &[Change], facts: &mut Facts) {
+    let has_configs = changes.iter().any(|change| matches!(change, Change::Configs { .. }) && needs_facts(change));
+    let brokers = if has_configs && round.may(Operation::DescribeConfigs) { facts.brokers.clone() } else { vec![] };
+    let mut of_brokers = vec![];
+    for id in brokers {
+        of_brokers.push(async move {
+            (id, describe(round, Some(id), ConfigResourceType::Broker, vec![id.to_string()]).await)
+        });
+    }
+    let is_purge = changes.iter().all(|change| matches!(change, Change::Purge { .. }));
+    let topics = if is_purge { vec![] } else { facts.topics.keys().cloned().collect() };
+    let (of_brokers, (of_topics, gap)) =
+        tokio::join!(join_all(of_brokers), describe(round, None, ConfigResourceType::Topic, topics));
+    facts.configs.topics = of_topics;
+    facts.note(gap);
+    for (id, (levels, gap)) in of_brokers {
+        facts.configs.brokers.extend(levels.into_values().map(|levels| (id, levels)));
+        facts.note(gap);
+    }
+}
+
+/// Returns what was described, and the last failure.
+async fn describe(
+    round: &Round<'_>,
+    broker: Option<i32>,
+    kind: ConfigResourceType,
+    names: Vec<String>,
+) -> (BTreeMap<String, Levels>, Found<()>) {
+    let what = broker.map_or("the configs of topics".to_owned(), |id| format!("the configs of broker {id}"));
+    let (mut admin, mut found, mut outcome) = (round.admin.fork(), BTreeMap::new(), Ok(()));
+    for names in names.chunks(TOPICS_PER_REQUEST) {
+        let request = request(kind, names);
+        let response = match broker {
+            Some(id) => round.within(&what, admin.client().call_broker(id, DESCRIBE_CONFIGS_VERSION, &request)).await,
+            None => round.within(&what, admin.client().call_any(DESCRIBE_CONFIGS_VERSION, &request)).await,
+        };
+        let results = match response {
+            Ok(response) => response.results,
+            Err(gap) => return (found, Err(gap)),
+        };
+        for result in results {
+            match ApiError::check(result.error_code, result.error_message.as_ref()) {
+                Ok(()) => _ = found.insert(result.resource_name.to_string(), Levels::of(&result.configs)),
+                Err(error) => outcome = Err(format!("cannot read {what}: {error}")),
+            }
+        }
+    }
+    (found, outcome)
+}
+
+fn request(kind: ConfigResourceType, names: &[String]) -> DescribeConfigsRequest {
+    let resources = names.iter().map(|name| {
+        make!(DescribeConfigsResource {
+            resource_type: kind as i8,
+            resource_name: name.as_str().into(),
+            configuration_keys: Some(NAMES.iter().map(|key| (*key).into()).collect()),
+        })
+    });
+    make!(DescribeConfigsRequest { resources: resources.collect(), include_synonyms: true })
+}

@@ -1,0 +1,163 @@
+//! Reads the offsets and sizes of logs, what the object store has, and whether records have keys.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use vltava_acl::Operation;
+use vltava_client::admin::{EARLIEST, LATEST, Partition};
+use vltava_protocol::messages::FetchRequest;
+use vltava_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use vltava_protocol::{batch, make};
+
+use super::{Found, Round};
+use crate::forecast::Change;
+use crate::forecast::facts::{Facts, Log};
+use crate::lag::{FETCH_VERSION, MAX_TRAILING_MARKERS, MAX_UNCOMPRESSED_BYTES, PARTITION_FETCH_BYTES};
+use crate::progress::Offsets;
+use crate::retention::scale;
+use crate::rpc::Channel;
+use crate::tiering::restore::PointList;
+use crate::tiering::{self, Request, Status, TIERED_STORAGE};
+
+/// What one leader has said.
+#[derive(Default)]
+pub struct Answer {
+    /// Each partition with a timestamp and its offset.
+    offsets: Vec<(Partition, i64, i64)>,
+    sizes: Vec<(Partition, i64)>,
+    gaps: Vec<String>,
+}
+
+#[derive(Default)]
+pub struct Store {
+    statuses: Vec<Status>,
+    old_points: Option<Found<usize>>,
+}
+
+/// `lookups` has the timestamps to ask for, by topic and leader.
+pub async fn ask_leaders(
+    round: &Round<'_>,
+    facts: &Facts,
+    lookups: &BTreeMap<String, BTreeMap<i32, Vec<i64>>>,
+) -> Vec<Answer> {
+    // A request can name each partition once.
+    let mut requests = BTreeMap::<i32, Vec<Offsets>>::new();
+    for (name, topic) in &facts.topics {
+        for (index, log) in topic.logs.iter().filter(|(_, log)| log.leader >= 0) {
+            let requests = requests.entry(log.leader).or_default();
+            let times = lookups[name].get(&log.leader).into_iter().flatten().copied();
+            for (position, time) in [EARLIEST, LATEST].into_iter().chain(times).enumerate() {
+                requests.resize_with(requests.len().max(position + 1), Offsets::new);
+                requests[position].insert((name.clone(), *index), time);
+            }
+        }
+    }
+    join_all(Vec::from_iter(requests.into_iter().map(|(leader, requests)| ask_leader(round, leader, requests)))).await
+}
+
+async fn ask_leader(round: &Round<'_>, leader: i32, requests: Vec<Offsets>) -> Answer {
+    let (mut admin, mut answer) = (round.admin.fork(), Answer::default());
+    for wanted in &requests {
+        match round.within(format!("the offsets of broker {leader}"), admin.list_offsets(wanted)).await {
+            Ok(found) => answer.offsets.extend(found.into_iter().filter_map(|(partition, offset)| {
+                let time = *wanted.get(&partition)?;
+                Some((partition, time, offset.ok()?))
+            })),
+            Err(gap) => {
+                answer.gaps.push(gap);
+                return answer;
+            }
+        }
+    }
+    let directories = match round.require(Operation::Describe, "sizes") {
+        Ok(()) => round.within(format!("the sizes of broker {leader}"), admin.describe_log_dirs(leader)).await,
+        Err(gap) => Err(gap),
+    };
+    let directories = directories.map_err(|gap| answer.gaps.push(gap)).unwrap_or_default();
+    for topic in directories.iter().flat_map(|directory| &directory.topics) {
+        for replica in topic.partitions.iter().filter(|replica| !replica.is_future_key) {
+            let partition = (topic.name.to_string(), replica.partition_index);
+            if requests[0].contains_key(&partition) {
+                answer.sizes.push((partition, replica.partition_size));
+            }
+        }
+    }
+    answer
+}
+
+/// Counts the backup points up to `horizon`, if there is one. Apache Kafka answers none of this.
+pub async fn ask_store(round: &Round<'_>, facts: &Facts, horizon: Option<i64>) -> Store {
+    if (facts.topics.is_empty() && horizon.is_none()) || !round.may(Operation::DescribeConfigs) {
+        return Store::default();
+    }
+    let statuses = tiering::status(round.admin.fork(), Some(facts.topics.keys().cloned().collect()));
+    let statuses = round.within("the object store", statuses).await.unwrap_or_default();
+    let directory = statuses.iter().find_map(|status| status.directory.clone());
+    let (Some(from), Some(_)) = (directory, horizon) else { return Store { statuses, old_points: None } };
+    let (mut channel, request) =
+        (Channel::new(round.admin.fork(), TIERED_STORAGE), Request::Points { from, at: horizon });
+    let listed = round.within("the backup points", channel.call::<PointList>(&request)).await;
+    Store { statuses, old_points: Some(listed.map(|list| list.earlier + list.points.len())) }
+}
+
+pub fn add(answers: Vec<Answer>, store: Store, facts: &mut Facts) {
+    for answer in answers {
+        for ((topic, index), time, offset) in answer.offsets {
+            if let Some(log) = log_of(facts, &topic, index) {
+                log.offsets.insert(time, offset);
+            }
+        }
+        for ((topic, index), bytes) in answer.sizes {
+            if let Some(log) = log_of(facts, &topic, index) {
+                log.bytes = Some(bytes.max(0));
+            }
+        }
+        facts.gaps.extend(answer.gaps);
+        facts.gaps.dedup();
+    }
+    for tiered in store.statuses.iter().flat_map(|status| &status.partitions) {
+        if let Some(log) = log_of(facts, &tiered.topic, tiered.partition) {
+            // The records that are uploaded and still local count once.
+            let local = (tiered.high_watermark - tiered.local_log_start_offset).max(1);
+            let pending = (tiered.high_watermark - tiered.pending_offset).clamp(0, local);
+            log.bytes = Some(tiered.remote_bytes as i64 + scale(tiered.local_bytes as i64, pending, local));
+        }
+    }
+    facts.has_backup = store.statuses.iter().any(|it| it.backup.is_enabled && it.backup.age_ms.is_some());
+    facts.old_points = store.old_points.and_then(|points| facts.note(points));
+}
+
+fn log_of<'a>(facts: &'a mut Facts, topic: &str, index: i32) -> Option<&'a mut Log> {
+    facts.topics.get_mut(topic)?.logs.get_mut(&index)
+}
+
+/// Fetches the newest records of the longest partition of each topic that grows.
+pub async fn sample_keys(round: &Round<'_>, changes: &[Change], facts: &mut Facts) {
+    let mut admin = round.admin.fork();
+    for change in changes {
+        let Change::Partitions { topic: name, .. } = change else { continue };
+        let Some(topic) = facts.topics.get_mut(name) else { continue };
+        let ranges = topic.logs.iter().filter_map(|(index, log)| Some((*index, log.leader, log.range()?)));
+        let longest = ranges.filter(|(.., range)| !range.is_empty()).max_by_key(|(.., range)| range.end - range.start);
+        let Some((partition, leader, range)) = longest else { continue };
+        let fetch_offset = range.start.max(range.end - MAX_TRAILING_MARKERS);
+        let wanted = make!(FetchPartition { partition, fetch_offset, partition_max_bytes: PARTITION_FETCH_BYTES });
+        let topics = vec![make!(FetchTopic { topic: name.as_str().into(), partitions: vec![wanted] })];
+        let request =
+            make!(FetchRequest { replica_id: -1, max_bytes: PARTITION_FETCH_BYTES, session_epoch: -1, topics });
+        let Ok(response) = round.within("records", admin.client().call_broker(leader, FETCH_VERSION, &request)).await
+        else {
+            continue;
+        };
+        let mut partitions = response.responses.into_iter().flat_map(|topic| topic.partitions);
+        topic.has_keys = partitions.next().and_then(|data| has_keys(&data.records?));
+    }
+}
+
+/// `None` if `bytes` hold no record.
+fn has_keys(bytes: &Bytes) -> Option<bool> {
+    let batches = batch::batches(bytes).map_while(Result::ok).filter(|view| !view.header.is_control());
+    let records = batches.filter_map(|view| batch::records(&bytes.slice_ref(view.bytes), MAX_UNCOMPRESSED_BYTES).ok());
+    records.flat_map(|records| records.map_while(Result::ok)).map(|record| record.key.is_some()).max()
+}

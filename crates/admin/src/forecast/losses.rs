@@ -1,0 +1,163 @@
+//! Counts what goes: a topic's records, a group's position, and backup points.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::Range;
+
+use super::facts::{Facts, Log, Topic};
+use super::levels::{Configs, GRACE_PERIOD, touches};
+use super::{Change, Effect, causes, counted};
+use crate::failures::some_of;
+use crate::retention::scale;
+use crate::units::{duration, size};
+
+/// Some records of a topic. As everywhere, their number counts offsets.
+pub struct Records {
+    count: i64,
+    /// Of the whole topic, if that is known.
+    total: Option<i64>,
+    /// An estimate from the average size of a record, unless whole logs go.
+    bytes: Option<i64>,
+    unknown_partitions: i64,
+    /// How many of them each group has not read.
+    unread: Vec<(String, i64)>,
+    /// Such as `up to `, for a part of the topic.
+    qualifier: &'static str,
+}
+
+impl Records {
+    /// `select` returns a partition's offsets, or `None` if they are unknown. The result is `None` if there are none.
+    pub fn of(
+        topic: &Topic,
+        qualifier: &'static str,
+        select: impl Fn(i32, &Log) -> Option<Range<i64>>,
+    ) -> Option<Self> {
+        let total = topic.logs.values().map(|log| log.range().map(length)).sum();
+        let mut records = Self { count: 0, total, bytes: Some(0), unknown_partitions: 0, unread: vec![], qualifier };
+        let mut ranges = BTreeMap::new();
+        for (index, log) in &topic.logs {
+            match (select(*index, log), log.range()) {
+                (Some(selected), _) if selected.is_empty() => {}
+                (Some(selected), Some(all)) => {
+                    let range = selected.start.max(all.start)..selected.end.min(all.end);
+                    let bytes = log.bytes.map(|bytes| scale(bytes, length(range.clone()), length(all).max(1)));
+                    records.bytes = records.bytes.zip(bytes).map(|(sum, more)| sum + more);
+                    records.count += length(range.clone());
+                    ranges.insert(*index, range);
+                }
+                _ => records.unknown_partitions += 1,
+            }
+        }
+        for (group, positions) in &topic.readers {
+            let unread = positions.iter().filter_map(|(index, position)| {
+                ranges.get(index).map(|range| length(range.start.max(*position)..range.end))
+            });
+            let unread: i64 = unread.sum();
+            if unread > 0 {
+                records.unread.push((group.clone(), unread));
+            }
+        }
+        records.unread.sort_by_key(|(_, count)| -count);
+        (records.count > 0 || records.unknown_partitions > 0).then_some(records)
+    }
+
+    pub fn all(topic: &Topic) -> Option<Self> {
+        Self::of(topic, "", |_, log| log.range())
+    }
+
+    pub fn is_unread(&self) -> bool {
+        !self.unread.is_empty()
+    }
+
+    /// Ends a sentence about these records.
+    pub fn remarks(&self) -> String {
+        let mut remarks = String::new();
+        if self.is_unread() {
+            let groups = self.unread.iter().map(|(group, count)| format!("{count} by group {group}"));
+            remarks += &format!("; not yet read: {}", some_of(groups));
+        }
+        if self.unknown_partitions > 0 {
+            remarks += &format!("; {} did not answer", counted(self.unknown_partitions, "partition"));
+        }
+        remarks
+    }
+
+    pub fn average_bytes(&self) -> Option<i64> {
+        self.bytes?.checked_div(self.count)
+    }
+}
+
+impl fmt::Display for Records {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (count, qualifier) = (self.count, self.qualifier);
+        let is_whole = self.total == Some(count);
+        match self.total {
+            _ if count == 0 => return formatter.write_str("an unknown number of records"),
+            Some(1) => formatter.write_str("its only record")?,
+            Some(_) if is_whole => write!(formatter, "all {count} records")?,
+            Some(total) => write!(formatter, "{qualifier}{count} of {total} records")?,
+            None => write!(formatter, "{qualifier}{}", counted(count, "record"))?,
+        }
+        match self.bytes {
+            Some(bytes) => {
+                write!(formatter, " ({}{})", if is_whole { "" } else { "about " }, size(bytes.unsigned_abs()))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+pub fn of_groups(changes: &[Change], facts: &Facts) -> Vec<Effect> {
+    let mut effects = vec![];
+    for (index, change) in changes.iter().enumerate() {
+        match change {
+            Change::Reset { group, plan } => {
+                let skipped = plan.values().filter_map(|it| Some(length(it.old?.max(it.start)..it.new)));
+                let skipped = Vec::from_iter(skipped.filter(|count| *count > 0));
+                if !skipped.is_empty() {
+                    let records = counted(skipped.iter().sum(), "unread record");
+                    let partitions = counted(skipped.len() as i64, "partition");
+                    effects.push(Effect::new(&[index], format!("group {group} will skip {records} in {partitions}")));
+                }
+            }
+            Change::DeleteGroup(name) => {
+                let Some(group) = facts.idle_groups.get(name) else { continue };
+                let Some(lag) = group.lag.filter(|lag| *lag > 0) else { continue };
+                let text = if group.is_queue {
+                    format!("queue {name} will lose its position, with {}", counted(lag, "unfinished record"))
+                } else {
+                    format!("group {name} will lose its position, with {}", counted(lag, "unread record"))
+                };
+                effects.push(Effect::new(&[index], text));
+            }
+            _ => {}
+        }
+    }
+    effects
+}
+
+/// The new grace period of the object store, if it is shorter on any broker.
+pub fn shorter_grace_ms(facts: &Facts, after: &Configs) -> Option<i64> {
+    let shorter = facts.configs.brokers.iter().filter_map(|(id, before)| {
+        let new = after.brokers.get(id)?.number(GRACE_PERIOD)?;
+        (0..before.number(GRACE_PERIOD)?).contains(&new).then_some(new)
+    });
+    shorter.min()
+}
+
+pub fn of_backups(changes: &[Change], facts: &Facts, after: &Configs) -> Option<Effect> {
+    let grace = duration(shorter_grace_ms(facts, after)?.unsigned_abs());
+    let points = match facts.old_points {
+        // The newest of them stays, because the next point builds on it.
+        Some(0 | 1) => return None,
+        Some(count) => counted(count as i64 - 1, "point"),
+        None if facts.has_backup => "its older points".to_owned(),
+        None => return None,
+    };
+    let text = format!("with a grace period of {grace}, the backup will lose {points} at its next cleanup");
+    Some(Effect::new(&causes(changes, |change| touches(change, &[GRACE_PERIOD])), text))
+}
+
+fn length(range: Range<i64>) -> i64 {
+    range.end.saturating_sub(range.start).max(0)
+}

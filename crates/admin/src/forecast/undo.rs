@@ -1,0 +1,142 @@
+//! The commands that take a change back.
+
+use std::collections::BTreeMap;
+
+use vltava_acl::{AclBinding, PatternType, Permission, ResourceType, WILDCARD};
+use vltava_client::admin::{ConfigChange, ConfigResourceType, Partition, QuotaEntity};
+
+use super::Change;
+use super::facts::Facts;
+use super::levels::{BACKUP_EXCLUDE, NAMES};
+use crate::events::printable;
+use crate::health::shell_words;
+
+/// A command of `vltava`, without the options that select the cluster.
+#[derive(Debug)]
+pub struct Command {
+    name: &'static str,
+    operands: Vec<String>,
+    options: Vec<String>,
+}
+
+impl Command {
+    pub(super) fn line(&self, connection: &[String]) -> String {
+        let options = [&self.options[..], connection].concat();
+        let words = if self.operands.iter().any(|operand| operand.starts_with('-')) {
+            [options, vec!["--".to_owned()], self.operands.clone()].concat()
+        } else {
+            [self.operands.clone(), options].concat()
+        };
+        printable(&format!("vltava {} {}", self.name, shell_words(&words)))
+    }
+}
+
+pub fn commands(change: &Change, facts: &Facts) -> Vec<Command> {
+    let has_acl = |acl: &AclBinding| facts.access.as_ref().is_some_and(|(_, acls)| acls.contains(acl));
+    match change {
+        Change::Configs { kind, name, changes } => of_configs(*kind, name, changes, facts),
+        Change::DeleteTopic(name) => {
+            let is_included = facts.configs.topics.get(name).is_some_and(|levels| !levels.is_on(BACKUP_EXCLUDE));
+            let options = vec!["--deleted".to_owned(), format!("--topics={name}")];
+            if facts.has_backup && is_included {
+                vec![Command { name: "restore", operands: vec![], options }]
+            } else {
+                vec![]
+            }
+        }
+        Change::Reset { group, plan } => {
+            let moved = plan.iter().filter(|(_, change)| change.old != Some(change.new));
+            resets(group, moved.filter_map(|(partition, change)| Some((partition, change.old?))))
+        }
+        Change::DeleteGroup(name) => match facts.idle_groups.get(name) {
+            Some(group) if !group.is_queue => resets(name, group.offsets.iter().map(|(at, offset)| (at, *offset))),
+            _ => vec![],
+        },
+        Change::AddAcl(acl) if !has_acl(acl) => Vec::from_iter(of_acl(acl, true)),
+        Change::RemoveAcl(acl) => Vec::from_iter(of_acl(acl, false)),
+        Change::Quota { entity, limits } => of_quota(entity, limits, facts),
+        _ => vec![],
+    }
+}
+
+/// Only for the configs that a forecast reads. Records that were only in the object store do not come back.
+fn of_configs(kind: ConfigResourceType, name: &str, changes: &[ConfigChange], facts: &Facts) -> Vec<Command> {
+    let Some(old) = facts.configs.own(kind, name) else { return vec![] };
+    let entity = match kind {
+        ConfigResourceType::Topic => ["topic", name],
+        _ if name.is_empty() => ["broker", "default"],
+        _ => ["broker", name],
+    };
+    let known = changes.iter().filter(|it| NAMES.contains(it.name.as_str()) && it.name != "remote.storage.enable");
+    let changed = known.filter(|change| old.get(&change.name) != change.value.as_ref());
+    let values = changed.map(|change| (change.name.clone(), old.get(&change.name).cloned()));
+    restoring(["configs set", "configs unset"], &entity.map(str::to_owned), &[], values)
+}
+
+fn of_quota(entity: &QuotaEntity, limits: &[(String, Option<f64>)], facts: &Facts) -> Vec<Command> {
+    let old = facts.quotas.as_ref().and_then(|quotas| quotas.get(entity));
+    let options = Vec::from_iter(entity.iter().map(|(kind, name)| match name {
+        Some(name) => format!("--{kind}={name}"),
+        None => format!("--default-{kind}"),
+    }));
+    let values = limits.iter().map(|(key, _)| (key.clone(), old.and_then(|old| old.get(key)).map(f64::to_string)));
+    restoring(["quotas set", "quotas unset"], &[], &options, values)
+}
+
+/// Sets the old values, and unsets the keys that had none.
+fn restoring(
+    names: [&'static str; 2],
+    entity: &[String],
+    options: &[String],
+    old: impl Iterator<Item = (String, Option<String>)>,
+) -> Vec<Command> {
+    let (mut set, mut unset) = (vec![], vec![]);
+    for (key, value) in old {
+        match value {
+            Some(value) => set.push(format!("{key}={value}")),
+            None => unset.push(key),
+        }
+    }
+    let needed = names.into_iter().zip([set, unset]).filter(|(_, keys)| !keys.is_empty());
+    needed
+        .map(|(name, keys)| Command { name, operands: [entity, &keys[..]].concat(), options: options.to_vec() })
+        .collect()
+}
+
+/// One command for each topic and offset.
+fn resets<'a>(group: &str, offsets: impl Iterator<Item = (&'a Partition, i64)>) -> Vec<Command> {
+    let mut alike = BTreeMap::<(&str, i64), Vec<String>>::new();
+    for ((topic, index), offset) in offsets {
+        alike.entry((topic, offset)).or_default().push(index.to_string());
+    }
+    let command = |((topic, offset), indexes): ((&str, i64), Vec<String>)| Command {
+        name: "groups reset",
+        operands: vec![group.to_owned()],
+        options: vec![format!("--topic={topic}:{}", indexes.join(",")), format!("--to={offset}"), "--execute".into()],
+    };
+    alike.into_iter().map(command).collect()
+}
+
+fn of_acl(acl: &AclBinding, was_added: bool) -> Option<Command> {
+    let mut options = vec![match acl.resource_type {
+        ResourceType::Topic => format!("--topic={}", acl.resource_name),
+        ResourceType::Group => format!("--group={}", acl.resource_name),
+        ResourceType::Cluster => "--cluster".to_owned(),
+        _ => return None,
+    }];
+    if acl.pattern_type == PatternType::Prefixed {
+        options.push("--prefix".to_owned());
+    }
+    if was_added || acl.host != WILDCARD {
+        options.push(format!("--host={}", acl.host));
+    }
+    let operation = acl.operation.name().to_ascii_lowercase();
+    if was_added {
+        options.push(format!("--principal={}", acl.principal));
+        options.push(format!("--operation={operation}"));
+        options.push(format!("--permission={}", acl.permission.name().to_ascii_lowercase()));
+        return Some(Command { name: "acls delete", operands: vec![], options });
+    }
+    let name = if acl.permission == Permission::Allow { "acls allow" } else { "acls deny" };
+    Some(Command { name, operands: vec![acl.principal.clone(), operation], options })
+}

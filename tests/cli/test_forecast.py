@@ -1,0 +1,280 @@
+"""A forecast says what a change then does. Each test makes the change, and measures the outcome with another client."""
+
+import os
+import re
+import shlex
+import time
+from contextlib import closing
+
+import pytest
+from confluent_kafka import Consumer, Producer, TopicPartition
+from harness.commands import run_vltava
+from harness.processes import REPLICATED, SHORT_REBALANCE_DELAY, Cluster, running, wait_for
+from harness.secure import SecureCluster, password
+from harness.topics import create_topic, produce
+
+from shell import Shell
+
+SETTINGS = {"log.retention.check.interval.ms": "200", "offsets.topic.num.partitions": "1", **SHORT_REBALANCE_DELAY}
+DAY_MS = 86_400_000
+
+
+@pytest.fixture(scope="module")
+def own(tmp_path_factory):
+    with running(Cluster(tmp_path_factory.mktemp("forecast"), 1, **SETTINGS)) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def shell(own):
+    return Shell(own.bootstrap, "--timeout", "40")
+
+
+def shell_of(cluster, user, directory):
+    file = cluster.access(user).write(directory / user)
+    return Shell(cluster.bootstrap, "--timeout", "40", "--command-config", str(file))
+
+
+def consumer(cluster, group):
+    return closing(Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": group, "enable.auto.commit": False}))
+
+
+def commit(cluster, group, topic, offsets):
+    with consumer(cluster, group) as client:
+        client.commit(offsets=[TopicPartition(topic, *pair) for pair in enumerate(offsets)], asynchronous=False)
+
+
+def committed(cluster, group):
+    return [offset for _, (offset, _) in sorted(cluster.committed(group).items())]
+
+
+def starts(cluster, topic, partitions=1):
+    with consumer(cluster, "unused") as client:
+        return [client.get_watermark_offsets(TopicPartition(topic, index), 60)[0] for index in range(partitions)]
+
+
+def numbers(pattern, text):
+    found = re.search(pattern, text)
+    assert found, text
+    return [int(number) for number in found.groups()]
+
+
+def undo(said):
+    commands = re.findall(r"^to undo: vltava (.*)$", said, re.MULTILINE)
+    assert commands, said
+    for command in commands:
+        run_vltava(*shlex.split(command))
+
+
+def write(producer, topic, value=b"x"):
+    """The name of the error, if there is one."""
+    errors = []
+    producer.produce(topic, value, on_delivery=lambda error, _: errors.append(error))
+    assert producer.flush(60) == 0
+    return errors[0] and errors[0].name()
+
+
+def test_a_retention_without_its_unit_is_announced_with_what_it_deletes(own, shell):
+    create_topic(own, "typo", 2)
+    produce(own, "typo", ({"value": "x", "partition": index % 2, "timestamp": int(time.time() - 60) * 1000}
+                          for index in range(10)))
+    commit(own, "billing", "typo", [2, 5])
+    assert shell.run("configs set topic typo retention.ms=30d").stderr == "set retention.ms of typo\n"
+    dry = shell.run("configs set topic typo retention.ms=30 --dry-run")
+    assert "to undo" not in dry.stderr and "2592000000" in shell.run("configs describe topic typo").stdout
+
+    # A script that runs on a terminal is not asked anything.
+    keyboard, terminal = os.openpty()
+    said = run_vltava(*"configs set topic typo retention.ms=30".split(), *shell.options, stdin=terminal).stderr
+    os.close(keyboard)
+    os.close(terminal)
+    assert said.splitlines()[0] == dry.stderr.splitlines()[0]
+    records, size, unread = numbers(r"all (\d+) records \((\d+) B\) at the next .* (\d+) by group billing", said)
+    wait_for("retention", lambda: sum(starts(own, "typo", 2)) == records)
+    assert sum(starts(own, "typo", 2)) - sum(committed(own, "billing")) == unread
+    deleted = re.compile(r"deleted old segments partition=typo-.* bytes=(\d+)")
+    wait_for("the bytes in the log", lambda: sum(map(int, deleted.findall(own.brokers[0].log_text()))) == size)
+    assert records == 10
+    undo(said)
+    assert "2592000000" in shell.run("configs describe topic typo").stdout
+
+
+@pytest.mark.long
+def test_a_shorter_retention_counts_only_the_old_records(own, shell):
+    create_topic(own, "aged", segment_ms="3600000")
+    for count, days in [(3, 5), (4, 3), (2, 0)]:
+        produce(own, "aged", [{"value": "x", "timestamp": int(time.time() * 1000) - days * DAY_MS}] * count)
+    assert "warning" not in shell.run("configs set topic aged retention.ms=6d").stderr
+    for days in (4, 1):
+        [before] = starts(own, "aged")
+        said = shell.run(f"configs set topic aged retention.ms={days}d").stderr
+        lost, total = numbers(r"up to (\d+) of (\d+) records", said)
+        assert before + total == 9
+        wait_for("retention", lambda end=before + lost: starts(own, "aged") == [end])
+    assert starts(own, "aged") == [7]
+
+
+def test_the_share_of_keys_that_move_is_right(own, shell):
+    def places():
+        records = ({"key": str(key), "value": "x"} for key in range(2000))
+        return [report.partition() for report in produce(own, "keyed", records, partitioner="murmur2_random")]
+
+    create_topic(own, "keyed", 4, cleanup_policy="compact")
+    before = places()
+    said = shell.run("topics grow keyed --partitions 6").stderr
+    own.wait_in_sync("keyed")
+    moved = sum(old != new for old, new in zip(before, places(), strict=True))
+    assert abs(numbers(r"about (\d+)% of the keys .* tombstones", said)[0] - moved / 20) < 4
+
+    create_topic(own, "keyless")
+    produce(own, "keyless", [{"value": "x"}])
+    assert "warning" not in shell.run("topics grow keyless --partitions 2").stderr
+
+
+def test_purges_resets_and_deletions_are_counted_and_undone(own, shell):
+    create_topic(own, "work", 2)
+    produce(own, "work", ({"value": "x", "partition": index % 2} for index in range(20)))
+    commit(own, "workers", "work", [1, 6])
+    said = shell.run("groups reset workers --to latest --execute").stderr
+    assert numbers(r"skip (\d+) unread records", said) == [sum(committed(own, "workers")) - 7]
+    undo(said)
+    assert committed(own, "workers") == [1, 6]
+
+    for line in ("groups delete workers", "topics delete work", "topics grow work -p 3"):
+        assert shell.run(f"{line} --dry-run").stdout == ""
+    assert len(own.topic("work")) == 2
+    said = shell.run("groups delete workers").stderr
+    assert "with 13 unread records" in said and committed(own, "workers") == []
+    undo(said)
+    assert committed(own, "workers") == [1, 6]
+
+    said = shell.run("purge work --before 4 --execute").stderr
+    assert numbers(r"lose (\d+) of 20 records .* (\d+) by group workers", said) == [sum(starts(own, "work", 2)), 3]
+    shell.run("produce work x")
+    said = shell.run("topics delete work").stderr
+    assert "all 13 records" in said and "in use" not in said
+
+
+@pytest.mark.long
+def test_a_dry_run_fails_where_the_change_would(shell):
+    shell.run("topics create valid --partitions 2")
+    for line in ("configs set topic valid retention.ms=-5", "configs unset topic missing retention.ms",
+                 "topics grow valid -p 1", "topics delete missing", "groups delete missing",
+                 "quotas set --user a producer_byte_rate=-1"):
+        assert "vltava: cannot" in shell.run(f"{line} --dry-run", 1).stderr, line
+    for line in ("users set ann", "quotas set --user ann producer_byte_rate=1"):
+        assert shell.run(f"{line} --dry-run").stderr == "nothing is changed with --dry-run\n"
+    assert shell.rows("users list") == shell.rows("quotas list") == []
+
+
+def test_apply_refuses_an_allow_list_without_its_caller(shell, tmp_path):
+    text = "configs: {cluster: {max.connections.per.ip: 0, max.connections.per.ip.overrides: '%s:100'}}"
+    (tmp_path / "f.yaml").write_text(text % "10.0.0.7")
+    said = shell.run(f"apply -f {tmp_path}/f.yaml --yes --allow-destructive", 1).stderr
+    assert "f.yaml:1: cannot change cluster: you (at 127.0.0.1) will no longer connect to broker 1" in said
+    (tmp_path / "f.yaml").write_text(text % "127.0.0.1")
+    assert "warning" not in shell.run(f"apply -f {tmp_path}/f.yaml --yes").stderr
+
+
+@pytest.mark.long
+def test_a_group_with_only_a_transaction_marker_left_has_read_everything(own, shell):
+    create_topic(own, "marked")
+    shell.run("produce marked a b --transactional-id marker")
+    commit(own, "done", "marked", [2])
+    wait_for("the marker", lambda: shell.rows("groups describe done")[0]["log_end_offset"] == 3)
+    assert "group done" not in shell.run("topics delete marked --dry-run").stderr
+    assert "warning" not in shell.run("groups delete done").stderr
+
+
+@pytest.mark.long
+def test_the_writes_that_stop_are_named(make_cluster):
+    cluster = make_cluster(3, **REPLICATED)
+    shell = Shell(cluster.brokers[0].address, "--timeout", "40")
+    create_topic(cluster, "orders")
+    producer = Producer({"bootstrap.servers": cluster.brokers[0].address, "client.id": "shop", "retries": 0})
+    assert "warning" not in shell.run("configs set topic orders min.insync.replicas=3 --dry-run").stderr
+    cluster.brokers[2].stop()
+    wait_for("a smaller ISR", lambda: len(cluster.topic("orders")[0]["isr"]) == 2)
+    wait_for("a write", lambda: not write(producer, "orders", b"x" * 2000))
+    for config, effect, error in [("min.insync.replicas=3", "acks=all in 1 partition", "NOT_ENOUGH_REPLICAS"),
+                                  ("max.message.bytes=10", "more than 10 B", "MSG_SIZE_TOO_LARGE")]:
+        said = shell.run(f"configs set topic orders {config}").stderr
+        assert effect in said and 'written by client "shop"' in said
+        wait_for(error, lambda error=error: write(producer, "orders", b"x" * 2000) == error)
+        undo(said)
+        wait_for("a write", lambda: not write(producer, "orders", b"x" * 2000))
+
+
+@pytest.mark.long
+def test_the_clients_that_an_acl_locks_out_are_named(make_cluster, tmp_path):
+    cluster = make_cluster(1, SecureCluster, protocol="SSL", authorizer=True, **SETTINGS)
+    admin, alice = (shell_of(cluster, user, tmp_path) for user in ("admin", "alice"))
+    admin.run("topics create orders")
+    admin.run("acls allow alice read,write --topic ord --prefix")
+    admin.run("acls allow alice read --group billing")
+    settings = {"bootstrap.servers": cluster.bootstrap, **cluster.access("alice").librdkafka()}
+    producer = Producer(settings | {"client.id": "shop"})
+    wait_for("a write", lambda: not write(producer, "orders"))
+    assert "warning" not in admin.run("acls deny bob write --topic orders").stderr
+    for line in ("acls deny * write --topic orders", "acls delete --principal alice --operation write"):
+        said = admin.run(line).stderr
+        assert 'client "shop" (alice at 127.0.0.1) will no longer write to topic orders' in said
+        wait_for("the denial", lambda: write(Producer(settings), "orders") == "TOPIC_AUTHORIZATION_FAILED")
+        undo(said)
+        wait_for("a write", lambda: not write(Producer(settings), "orders"))
+
+    settings |= {"client.id": "bill", "group.id": "billing", "auto.offset.reset": "earliest"}
+    with closing(Consumer(settings)) as it:
+        it.subscribe(["orders"])
+        wait_for("a record", lambda: it.poll(0.2))
+        assert '"bill" (alice at 127.0.0.1) will no longer use group billing' in admin.run(
+            "acls delete --group billing --dry-run").stderr
+
+    # The command does not know its own principal, because it logs in with a certificate.
+    admin.run("acls allow alice alter --cluster")
+    (tmp_path / "f.yaml").write_text("acls: [{principal: alice, operations: read, topic: orders}]")
+    wait_for("the right", lambda: alice.run("acls list", None).returncode == 0)
+    said = alice.run(f"apply -f {tmp_path}/f.yaml --yes --allow-destructive", 1).stderr
+    assert "you (User:alice) will no longer change ACLs" in said and "nothing was changed" in said
+
+
+@pytest.mark.long
+def test_the_clients_that_lose_their_login_or_their_speed_are_named(make_cluster, tmp_path):
+    cluster = make_cluster(1, SecureCluster, protocol="SASL_PLAINTEXT", **SETTINGS)
+    admin = shell_of(cluster, "admin", tmp_path)
+    admin.run("topics create orders")
+    (tmp_path / "password").write_text(password("carol"))
+    assert admin.run(f"users set carol --password-file {tmp_path}/password").stderr == ""
+    throttled = []
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "client.id": "shop", "throttle_cb": throttled.append,
+                         **cluster.access("carol").librdkafka(), "sasl.mechanism": "SCRAM-SHA-512"})
+
+    def forecast(line):
+        assert not write(producer, "orders", b"x" * 100_000)
+        return admin.run(f"{line} --dry-run").stderr
+
+    assert '"shop" (carol at 127.0.0.1) will need the new password' in forecast("users set carol")
+    assert '"shop" (carol at 127.0.0.1) will fail to log in again' in forecast("users delete carol")
+    throttle = "quotas set --default-user producer_byte_rate=1000"
+    wait_for("a rate", lambda: "will write at most 1000 B/s" in forecast(throttle))
+    assert "warning" not in forecast("quotas set --default-user producer_byte_rate=1GB")
+    said = admin.run(throttle).stderr
+    wait_for("the throttle", lambda: write(producer, "orders", b"x" * 20_000) or throttled)
+    undo(said)
+    assert admin.rows("quotas list") == []
+
+
+@pytest.mark.long
+def test_a_silent_broker_delays_a_change_but_does_not_block_it(make_cluster):
+    cluster = make_cluster(3, **REPLICATED)
+    shell = Shell(cluster.brokers[0].address)
+    create_topic(cluster, "orders", 3)
+    produce(cluster, "orders", ({"value": "x", "partition": index} for index in range(3)))
+    leader = next(row["node"] for row in shell.rows("quorum") if row["role"] == "leader")
+    silent = next(broker for broker in cluster.brokers[1:] if broker.node_id != leader)
+    silent.pause()
+    try:
+        said = shell.run("configs set topic orders retention.ms=30").stderr
+    finally:
+        silent.resume()
+    assert "topic orders will lose" in said and said.endswith("set retention.ms of orders\n")
