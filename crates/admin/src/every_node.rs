@@ -61,7 +61,6 @@ impl Nodes {
             metadata.unwrap_or(Err(ClientError::TimedOut)).inspect_err(|_| self.admin.client().ask_another());
         let live: BTreeSet<i32> = metadata?.brokers.iter().map(|broker| broker.node_id).collect();
         let (mut answers, mut unasked) = (Answers::new(), live.clone());
-        // The brokers name the controllers, and the brokers that are down.
         while !unasked.is_empty() {
             let mut reads = vec![];
             for &id in &unasked {
@@ -75,8 +74,7 @@ impl Nodes {
                 }
                 answers.insert(id, answer);
             }
-            let named = answers.values().flatten().flat_map(Q::nodes);
-            unasked = named.copied().filter(|id| !answers.contains_key(id)).collect();
+            unasked = unasked_nodes::<Q>(&answers);
         }
         Ok(answers)
     }
@@ -100,6 +98,13 @@ impl Call for Route {
         let response = timeout(LOCAL_TIMEOUT, call).await.unwrap_or(Err(ClientError::TimedOut))?;
         service.decode(&response.unknown_tagged_fields)?
     }
+}
+
+/// The nodes that only the answers name: the controllers, and the brokers that are down.
+#[must_use]
+pub fn unasked_nodes<Q: Question>(answers: &Answers<Q::Page>) -> BTreeSet<i32> {
+    let named = answers.values().flatten().flat_map(Q::nodes);
+    named.copied().filter(|id| !answers.contains_key(id)).collect()
 }
 
 /// The pages, and why each other node has none. Fails if no node has answered, with `unsupported` if none could.

@@ -9,7 +9,7 @@ use futures::future::join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
-use vltava_admin::every_node::{Answers, Call, Question};
+use vltava_admin::every_node::{Answers, Call, Question, unasked_nodes};
 use vltava_admin::rpc::{Failure, Service, VERSION};
 use vltava_client::ClientError;
 
@@ -25,7 +25,7 @@ struct Route<'a> {
     address: Option<&'a str>,
 }
 
-/// Asks the live brokers, and then the nodes that their answers name: the controllers, and the brokers that are down.
+/// Asks the live brokers, and then the nodes that their answers name.
 pub async fn ask<Q: Question>(cluster: &Cluster, question: &Q) -> Result<Answers<Q::Page>, Error> {
     let live = cluster.layout(Some(Vec::new())).await?.brokers;
     let mut answers = Answers::new();
@@ -38,8 +38,7 @@ pub async fn ask<Q: Question>(cluster: &Cluster, question: &Q) -> Result<Answers
         }
         let pages = join_all(reads).await;
         answers.extend(pages);
-        let named = answers.values().flatten().flat_map(Q::nodes);
-        unasked = named.copied().filter(|id| !answers.contains_key(id)).collect();
+        unasked = unasked_nodes::<Q>(&answers);
     }
     Ok(answers)
 }

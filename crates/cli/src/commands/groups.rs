@@ -15,7 +15,7 @@ use vltava_admin::groups::{Group, Row, rebalances};
 use vltava_admin::lag::Lag;
 use vltava_admin::probe::Probe;
 use vltava_admin::retention::{Expiry, Outlook};
-use vltava_client::Admin;
+use vltava_client::{Admin, AdminError};
 use vltava_protocol::messages::list_groups_response::ListedGroup;
 
 use super::report::{Format, Report};
@@ -69,14 +69,16 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
             let groups = probe.watch(admin.list_groups(&[], &[])).await?;
             let time_limit = ["time_lag", "time_lag_ms"].map(|name| common.time_for(name, &admin)).into_iter().max();
             let time_limit = time_limit.flatten();
-            let with_time = time_limit.is_some();
-            let readers = match common.time_for("lag", &admin).max(time_limit) {
-                Some(limit) => Some(readers(&mut admin, None, with_time, limit, console).await?.0),
-                None => None,
+            let Some(limit) = common.time_for("lag", &admin).max(time_limit) else {
+                return common.show(&list(&groups, &BTreeMap::new(), &[]), console);
             };
-            common.show(&list(&groups, readers.as_ref(), with_time), console)?;
-            let lags = readers.iter().flat_map(BTreeMap::values).filter(|_| with_time);
-            explain_unknown_times(lags.map(|it| Lag { records: it.lag, millis: it.lag_ms }), console)
+            if time_limit.is_none() {
+                let (readers, _) = readers(Box::pin(overview::lags(&mut admin, None, limit)).await, console)?;
+                return common.show(&list(&groups, &readers, &[LAG]), console);
+            }
+            let (readers, _) = readers(Box::pin(overview::lags_with_time(&mut admin, None, limit)).await, console)?;
+            common.show(&list(&groups, &readers, &[LAG, TIME_LAG]), console)?;
+            explain_unknown_times(readers.values().map(|it| Lag { records: it.lag, millis: it.lag_ms }), console)
         }
         Command::Describe { common, group } => {
             let mut admin = common.admin(console).await?;
@@ -168,18 +170,11 @@ pub(super) async fn explain(admin: &mut Admin, group: &str, common: &Common, con
     Ok(())
 }
 
-/// The groups with offsets, in `topic` or anywhere, and whether they are complete. Warns of what is missing.
-pub(super) async fn readers(
-    admin: &mut Admin,
-    topic: Option<&str>,
-    with_time: bool,
-    limit: Duration,
+/// The groups with offsets, and whether they are complete. Warns of what is missing.
+pub(super) fn readers(
+    measured: Result<overview::Overview, AdminError>,
     console: &mut Console<'_>,
 ) -> anyhow::Result<(BTreeMap<String, Reader>, bool)> {
-    let measured = match with_time {
-        true => Box::pin(overview::lags_with_time(admin, topic, limit)).await,
-        false => Box::pin(overview::lags(admin, topic, limit)).await,
-    };
     let (groups, gaps) = match measured {
         Ok(overview) => (overview.groups, overview.gaps),
         Err(error) => (BTreeMap::new(), vec![format!("no offsets of groups: {error}")]),
@@ -188,25 +183,28 @@ pub(super) async fn readers(
     Ok((groups, gaps.is_empty()))
 }
 
-fn list(groups: &[ListedGroup], readers: Option<&BTreeMap<String, Reader>>, with_time: bool) -> Report {
+/// A column of the list that costs further requests.
+type LagColumn = (&'static str, fn(&Reader) -> Value);
+
+const LAG: LagColumn = ("lag", |reader| json!(reader.lag));
+const TIME_LAG: LagColumn = ("time_lag_ms", |reader| json!(reader.lag_ms));
+
+fn list(groups: &[ListedGroup], readers: &BTreeMap<String, Reader>, lag_columns: &[LagColumn]) -> Report {
     let mut columns = vec!["group", "state", "type", "protocol"];
-    columns.extend(readers.map(|_| "lag"));
-    columns.extend(with_time.then_some("time_lag_ms"));
+    columns.extend(lag_columns.iter().map(|(name, _)| *name));
     let mut report = Report::new(&columns);
     for group in groups {
         let text = |text: &str| if text.is_empty() { Value::Null } else { json!(text) };
         let (state, kind, protocol) = (&group.group_state, &group.group_type, &group.protocol_type);
         let mut row = vec![text(&group.group_id), text(state), text(kind), text(protocol)];
-        let reader = readers.and_then(|all| all.get(group.group_id.as_str()));
-        row.extend(readers.map(|_| json!(reader.and_then(|reader| reader.lag))));
-        row.extend(with_time.then(|| json!(reader.and_then(|reader| reader.lag_ms))));
+        let reader = readers.get(group.group_id.as_str());
+        row.extend(lag_columns.iter().map(|(_, value)| reader.map_or(Value::Null, value)));
         report.push(row);
     }
     report
 }
 
 fn offsets(rows: &[(Row, Lag, Outlook)], format: Format) -> Report {
-    const EXPIRY_COLUMN: usize = 8;
     let columns = [
         "topic",
         "partition",
@@ -221,9 +219,12 @@ fn offsets(rows: &[(Row, Lag, Outlook)], format: Format) -> Report {
     ];
     let mut report = Report::new(&columns)
         .with_alarm(|name, value| name == "missed" && value.as_i64() > Some(0))
-        .with_text(|name, row| match row[EXPIRY_COLUMN].as_u64().filter(|_| name == "expires_in_seconds")? {
-            0 => Some("now".to_owned()),
-            seconds => Some(HumanDuration(Duration::from_secs(seconds)).to_string()),
+        .with_text(|name, row| match (name, row) {
+            ("expires_in_seconds", [.., expiry, _time_lag]) => match expiry.as_u64()? {
+                0 => Some("now".to_owned()),
+                seconds => Some(HumanDuration(Duration::from_secs(seconds)).to_string()),
+            },
+            _ => None,
         });
     for (row, lag, outlook) in rows {
         let expiry = match (outlook.expiry, format) {

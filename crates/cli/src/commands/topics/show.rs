@@ -6,7 +6,7 @@ use anyhow::anyhow;
 use clap::Args;
 use serde_json::{Value, json};
 use vltava_admin::failures::together;
-use vltava_admin::groups::overview::Reader;
+use vltava_admin::groups::overview::{self, Reader};
 use vltava_admin::units;
 use vltava_client::Admin;
 use vltava_client::admin::{ByPartition, EARLIEST, LATEST};
@@ -40,7 +40,8 @@ pub async fn run(Arguments { topic, common }: Arguments, console: &mut Console<'
     };
     let sizes = Sizes::on_leaders(&admin, &found, admin.time_left() / 4, true, console).await?;
     let limit = admin.time_left() / 2;
-    let (readers, has_all_readers) = readers(&mut admin, Some(&topic), false, limit, console).await?;
+    let measured = Box::pin(overview::lags(&mut admin, Some(&topic), limit)).await;
+    let (readers, has_all_readers) = readers(measured, console)?;
     let readers = readers_report(&readers);
     let readers_outcome = if has_all_readers { Ok(()) } else { Err(anyhow!("the readers of {topic} are incomplete")) };
     let (offsets, offsets_outcome) = match offsets(&mut admin, &found).await {
