@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use serde::de::Error as _;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 
 use crate::elections::Election;
 use crate::remedies::Outage;
@@ -56,40 +55,6 @@ pub struct Report {
     /// Absent from the reports of older nodes.
     #[serde(default)]
     pub setup: Option<Setup>,
-}
-
-/// The members of a report's JSON object beyond those of [`Report`]. Older nodes have none.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct Supplement {
-    /// The data directories that other users of the node's machine can read.
-    pub open_directories: BTreeSet<String>,
-}
-
-/// A [`Report`] and its [`Supplement`], as one JSON object.
-#[derive(Debug, Serialize)]
-#[non_exhaustive]
-pub struct FullReport {
-    #[serde(flatten)]
-    pub report: Report,
-    #[serde(flatten)]
-    pub supplement: Supplement,
-}
-
-impl From<Report> for FullReport {
-    fn from(report: Report) -> Self {
-        Self { report, supplement: Supplement::default() }
-    }
-}
-
-/// Not derived, because serde cannot read numeric keys of a flattened member.
-impl<'de> Deserialize<'de> for FullReport {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let object = serde_json::Value::deserialize(deserializer)?;
-        let report = Report::deserialize(&object).map_err(D::Error::custom)?;
-        Ok(Self { report, supplement: Supplement::deserialize(&object).map_err(D::Error::custom)? })
-    }
 }
 
 /// A certificate that a node presents.

@@ -1,5 +1,7 @@
 //! How a node is set up, as far as `vltava doctor --production` cannot read that from its configs.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -18,6 +20,8 @@ pub struct Setup {
     pub has_plain_console: bool,
     /// The log directories that are online.
     pub disks: Vec<Disk>,
+    /// The data directories that other users of the node's machine can read.
+    pub open_directories: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 use vltava_admin_messages::history::Subject;
 use vltava_admin_messages::remedies::Outage;
-use vltava_admin_messages::reports::{Certificate, FullReport, IgnoredConfig, MAX_PARTITIONS, Problem, Report};
+use vltava_admin_messages::reports::{Certificate, IgnoredConfig, MAX_PARTITIONS, Problem, Report};
 use vltava_admin_messages::rpc::{Failure, to_json};
 use vltava_broker::replica_manager::ReplicaManager;
 use vltava_host::clock;
@@ -81,7 +81,7 @@ impl Reporter {
             problems,
             client_notes,
             certificates: certificates(view),
-            setup: Some(super::setup::describe(view)),
+            setup: Some(super::setup::describe(view, self.open_directories.paths())),
             ignored_configs: ignored_configs(view, &image),
             outages,
             log_ends: replicas.map(|replicas| log_ends(&image, view.node_id, replicas)).unwrap_or_default(),
@@ -97,11 +97,7 @@ impl ReportsHandler for Reporter {
     }
 
     fn report_for(&self, may_describe: &dyn Fn(Name<'_>) -> bool) -> Bytes {
-        let report = self.view.get().and_then(Weak::upgrade).map(|view| {
-            let mut full = FullReport::from(self.describe(&view, may_describe));
-            full.supplement.open_directories = self.open_directories.paths();
-            full
-        });
+        let report = self.view.get().and_then(Weak::upgrade).map(|view| self.describe(&view, may_describe));
         to_json(&report.ok_or_else(|| Failure::retriable("the node is starting or stopping")))
     }
 

@@ -1,5 +1,6 @@
 //! Describes the node's setup for `vltava doctor --production`.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use vltava_host::fs;
 
 use super::view::NodeView;
 
-pub(super) fn describe(view: &NodeView) -> Setup {
+pub(super) fn describe(view: &NodeView, open_directories: BTreeSet<String>) -> Setup {
     let config = view.security.config();
     let values = config.values();
     let flushes = view.broker.iter().flat_map(|running| running.broker.replicas.latest_flushes());
@@ -25,6 +26,7 @@ pub(super) fn describe(view: &NodeView) -> Setup {
             && config.console_https_listener().is_none()
             && http.is_some_and(|address| !address.is_loopback()),
         disks: flushes.map(disk).collect(),
+        open_directories,
     }
 }
 

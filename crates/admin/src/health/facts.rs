@@ -10,7 +10,7 @@ use crate::balancer;
 use crate::groups::rebalances::Trouble;
 use crate::mirrors::status::MirrorStatus;
 use crate::progress::Offsets;
-use crate::reports::{Report, Supplement};
+use crate::reports::Report;
 use crate::retention::Retention;
 use crate::retention::logs::Logs;
 use crate::tiering::Status;
@@ -66,7 +66,6 @@ pub struct NodeReport {
     pub report: Report,
     /// Relative to this machine's clock.
     pub clock_ahead_ms: i64,
-    pub supplement: Supplement,
 }
 
 /// Findings of equal severity are listed in this order, causes before their effects.

@@ -11,7 +11,7 @@ use vltava_host::clock;
 use super::broker::cluster_id;
 use crate::health::Target;
 use crate::health::facts::{Cause, Check, Facts, Gap, NodeReport, Quorum, Server};
-use crate::reports::{FullReport, REPORTS, Request};
+use crate::reports::{REPORTS, Report, Request};
 use crate::rpc::{Channel, Failure};
 
 /// A fenced broker probably does not answer, but it may have formed a cluster of its own.
@@ -119,13 +119,13 @@ async fn ask_voter(admin: Admin, id: i32) -> Answer {
     timed(Channel::new(admin, REPORTS).call(&Request { voter: Some(id) })).await
 }
 
-async fn timed(call: impl Future<Output = Result<FullReport, Failure>>) -> Answer {
+async fn timed(call: impl Future<Output = Result<Report, Failure>>) -> Answer {
     let sent_ms = clock::now().value();
     match call.await {
-        Ok(FullReport { report, supplement, .. }) => {
+        Ok(report) => {
             // The node read its clock at some time during the call, so a slow answer is no sign of skew.
             let nearest_ms = report.now_ms.max(sent_ms).min(clock::now().value());
-            Ok(Some(NodeReport { clock_ahead_ms: report.now_ms.saturating_sub(nearest_ms), report, supplement }))
+            Ok(Some(NodeReport { clock_ahead_ms: report.now_ms.saturating_sub(nearest_ms), report }))
         }
         Err(failure) if failure == REPORTS.unsupported() => Ok(None),
         Err(failure) => Err(Cause::Failed(failure.message)),

@@ -116,7 +116,7 @@ mod tests {
         let registered_incarnations = registered.iter().map(i32::to_string).collect();
         let report =
             Report { node_id, incarnation_id: node_id.to_string(), registered_incarnations, ..Report::default() };
-        let report = Some(NodeReport { report, clock_ahead_ms, supplement: Default::default() });
+        let report = Some(NodeReport { report, clock_ahead_ms });
         Server { address: format!("b{node_id}"), cluster_id: "x".to_owned(), report }
     }
 

@@ -237,7 +237,7 @@ fn an_unclean_election_is_advised_only_when_no_replica_can_return() {
                 partitions: vec![("t".to_owned(), 0)],
             };
             let report = Report { outages: causes.iter().cloned().map(outage).collect(), ..Report::default() };
-            facts.controllers.push(NodeReport { report, clock_ahead_ms: 0, supplement: Default::default() });
+            facts.controllers.push(NodeReport { report, clock_ahead_ms: 0 });
         });
         let finding = found.remove(0);
         assert_eq!(finding.command.is_some(), finding.fix.contains("LOSES"), "{finding:?}");
@@ -275,7 +275,7 @@ fn an_unclean_election_is_offered_only_for_a_wait_without_a_time_limit() {
             let election = election.map(|fields| serde_json::from_str(&format!(r#"{{{fields}, "replicas": []}}"#)));
             let elections = Vec::from_iter(election.map(|election| (id, election.unwrap())));
             let report = Report { outages: vec![outage], elections, ..Report::default() };
-            facts.controllers.push(NodeReport { report, clock_ahead_ms: 0, supplement: Default::default() });
+            facts.controllers.push(NodeReport { report, clock_ahead_ms: 0 });
         });
         let Finding { problem, fix, .. } = found.remove(0);
         format!("{} {}\n", fix.contains("elect unclean"), problem.rsplit("; ").next().unwrap())

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Item, named_nodes, node_ids, or_pass, setups};
 use crate::failures::some_of;
-use crate::health::diagnosis::reports::nodes;
 use crate::health::facts::Facts;
 use crate::health::finding::shell_words;
 use crate::setup::{Listener, Setup};
@@ -43,14 +42,14 @@ pub fn items(facts: &Facts) -> Vec<Item> {
         "the console takes passwords without TLS",
         "Set vltava.console.https.listener; see docs/operate/security/tls.md#the-console.",
     );
-    items.extend(open_directories(facts));
+    items.extend(open_directories(&setups));
     or_pass(items, "the listeners use TLS and authenticate, and ACLs apply")
 }
 
-fn open_directories(facts: &Facts) -> Vec<Item> {
+fn open_directories(setups: &BTreeMap<i32, &Setup>) -> Vec<Item> {
     let mut nodes_by_paths: BTreeMap<_, Vec<i32>> = BTreeMap::new();
-    for (id, node) in nodes(facts).into_iter().filter(|(_, node)| !node.supplement.open_directories.is_empty()) {
-        nodes_by_paths.entry(&node.supplement.open_directories).or_default().push(id);
+    for (id, setup) in setups.iter().filter(|(_, setup)| !setup.open_directories.is_empty()) {
+        nodes_by_paths.entry(&setup.open_directories).or_default().push(*id);
     }
     let items = nodes_by_paths.into_iter().map(|(paths, ids)| {
         let paths = shell_words(&Vec::from_iter(paths.iter().cloned()));

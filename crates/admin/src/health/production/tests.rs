@@ -19,11 +19,7 @@ fn node(node_id: i32) -> NodeReport {
         disks: vec![Disk { path: "/data".to_owned(), flushes: 100, median_us: 2_000, slowest_us: 90_000 }],
         ..Setup::default()
     };
-    NodeReport {
-        report: Report { node_id, setup: Some(setup), ..Report::default() },
-        clock_ahead_ms: 0,
-        supplement: Default::default(),
-    }
+    NodeReport { report: Report { node_id, setup: Some(setup), ..Report::default() }, clock_ahead_ms: 0 }
 }
 
 /// Three brokers that pass, with the topic t, after `change`.
@@ -107,7 +103,7 @@ fn each_fault_fails_only_its_own_item() {
         (|it| setup(it).allows_everyone = true, &["without ACLs on node 1"]),
         (|it| setup(it).has_plain_console = true, &["the console takes passwords"]),
         (
-            |it| _ = it.controllers[0].supplement.open_directories.insert("/data".to_owned()),
+            |it| _ = setup(it).open_directories.insert("/data".to_owned()),
             &["warning security: other users of its host can read the data of node 1"],
         ),
         (|it| setup(it).max_open_files = 4_096, &["warning open-files: the limit on broker 1 is as low as 4096"]),
