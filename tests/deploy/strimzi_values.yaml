@@ -1,5 +1,6 @@
 # The setups of public Strimzi `Kafka` resources, each written anew as the chart's values and named after its GitHub repository.
-# All are from files named kafka/kafka-cluster.yaml, taken at even steps from an alphabetical list of such repositories.
+# The first ten are from files named kafka/kafka-cluster.yaml, taken at even steps from an alphabetical list of such
+# repositories. The others are from files named strimzi/kafka.yaml.
 # `vltava serve --check` must print `settings`.
 #
 # Strimzi issues its own certificates, while the chart takes a Secret. ZooKeeper, the JVM, the exporters and the operators for
@@ -80,19 +81,16 @@ maryamfaizan53/phase-4:
   settings: ["PLAIN:PLAINTEXT,CONTROLLER:PLAINTEXT"]
 
 patrickamsler/kafka-devops-exercise:
-  differs: Strimzi deletes this cluster's claims with it, and the chart always keeps them.
   ours:
-    storage: {size: 20Gi, className: gp3}
-    tls: *certificate
-    sasl: {secretName: admin}
+    storage: {size: 20Gi, className: gp3, deleteClaims: true}
+    tls: &super_user {secretName: tls, subject: CN=chart}
+    sasl: {acls: true}
     controllerPort: 9090
-    listeners:
-      - &anonymous {name: plain, port: 9092, tls: false, authentication: none}
-      - &mutual {name: tls, port: 9093, authentication: certificate, clientCaSecretName: clients}
-      # In place of the listener on which Strimzi's operators act as super users.
-      - &admin {name: admin, port: 9091}
+    listeners: &plain_and_mutual
+      - *plain
+      - &mutual {name: tls, port: 9093, authentication: certificate, clientCaSecretName: clients, trustBrokerCa: true}
     config: {allow.everyone.if.no.acl.found: true}
-  settings: [StandardAuthorizer, "PLAIN:PLAINTEXT,TLS:SSL,ADMIN:SASL_SSL"]
+  settings: [StandardAuthorizer, "PLAIN:PLAINTEXT,TLS:SSL,CONTROLLER:SSL"]
 
 sagarshrestha24/argo-cd:
   ours:
@@ -102,18 +100,72 @@ sagarshrestha24/argo-cd:
     listeners:
       - *plain
       - *mutual
-      - {name: external, port: 9094, authentication: certificate, clientCaSecretName: clients, type: Ingress,
+      - &ingress
+        {name: external, port: 9094, authentication: certificate, clientCaSecretName: clients, type: Ingress,
          bootstrapHost: bootstrap.example.com, brokerHosts: [b0.example.com, b1.example.com, b2.example.com]}
   settings: ["EXTERNAL://b0.example.com:443"]
 
 tigonguyen/tsa-grab-zero-trust:
+  differs: It has ACLs and no listener with a login, so the Jobs need one more, in place of Strimzi's hidden one on port 9091.
   ours:
     storage: {size: 1Gi}
-    tls: *certificate
-    sasl: {secretName: admin}
+    tls: *super_user
+    sasl: {acls: true}
     controllerPort: 9090
     listeners:
-      - *anonymous
-      - {name: tls, port: 9093, authentication: none}
-      - *admin
+      - *plain
+      - {name: tls, port: 9093}
+      - {name: admin, port: 9091, authentication: certificate}
   settings: [StandardAuthorizer, inter.broker.listener.name=ADMIN]
+
+DAXGRID/open-ftth-development-setup:
+  ours:
+    storage: {size: 10Gi}
+    tls: *certificate
+    controllerPort: 9090
+    listeners: *plain_and_tls
+    config: {transaction.state.log.min.isr: 3}
+  settings: [transaction.state.log.min.isr=3]
+
+rafaeldomi/kube-templates:
+  ours:
+    replicas: 1
+    voters: 1
+    persistence: {enabled: false}
+    tls: *certificate
+    controllerPort: 9090
+    listeners: *plain_and_tls
+    config: *one_replica
+  settings: [min.insync.replicas=1]
+
+GoogleCloudPlatform/kafka-private-service-connect:
+  ours:
+    replicas: 1
+    voters: 1
+    persistence: {enabled: false}
+    tls: *certificate
+    controllerPort: 9090
+    listeners:
+      - {name: plain, port: 9092, tls: false, type: LoadBalancer, loadBalancerNames: [b0.example.com],
+         bootstrapHost: bootstrap.example.com, annotations: {networking.gke.io/load-balancer-type: Internal}}
+      - {name: tls, port: 9093}
+    config: *one_replica
+  settings: ["PLAIN://b0.example.com:9092"]
+
+alpersogukpinar/strimzi-tls-test:
+  ours:
+    storage: {size: 100Gi}
+    tls: *super_user
+    sasl: {acls: true}
+    controllerPort: 9090
+    listeners: [*mutual, *ingress]
+  settings: [StandardAuthorizer, "TLS:SSL,EXTERNAL:SSL,CONTROLLER:SSL"]
+
+marcoklaassen/flink-demo:
+  ours:
+    persistence: {enabled: false}
+    tls: *super_user
+    sasl: {acls: true}
+    controllerPort: 9090
+    listeners: *plain_and_mutual
+  settings: [StandardAuthorizer, inter.broker.listener.name=TLS]

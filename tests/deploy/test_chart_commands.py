@@ -93,8 +93,10 @@ def service(*ingress):
 
 class ApiServer(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
-        self.send_response(200 if self.headers["authorization"] == "Bearer reader" else 403)
-        body = json.dumps(self.server.answers[self.path].pop(0)).encode()
+        answer = self.server.answers[self.path].pop(0)
+        status = answer if isinstance(answer, int) else 200
+        self.send_response(status if self.headers["authorization"] == "Bearer reader" else 403)
+        body = json.dumps(answer).encode()
         self.send_header("content-length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)
@@ -102,7 +104,7 @@ class ApiServer(BaseHTTPRequestHandler):
 
 @contextmanager
 def api_server(directory, token, answers):
-    """Gives a path's answers in turn. Yields the arguments with which a command reaches it."""
+    """Gives a path's objects or statuses in turn. Yields the arguments with which a command reaches it."""
     (directory / "token").write_text(token)
     (directory / "ca.crt").write_text(certificates.shared().certificate.read_text())
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -120,7 +122,10 @@ def api_server(directory, token, answers):
     ([service({"ip": "2001:db8::7"})], "reader", 0, "is at", "[2001:db8::7]:9094"),
     ([service({"ip": "192.0.2.7", "hostname": "a.example"})], "reader", 0, "is at", "a.example:9094"),
     ([service()], "reader", 0, "has no load balancer after 0 s", None),
-    ([service()], "other", 0, "needs a Role", None),
+    ([service()], "other", 60, "needs a Role", None),
+    pytest.param([503, 429, service({"ip": "192.0.2.7"})], "reader", 60, "retrying", "192.0.2.7:9094",
+                 marks=pytest.mark.long),
+    ([503], "reader", 0, "is unavailable: it answered 503", None),
 ])
 def test_the_address_is_that_of_the_load_balancer(tmp_path, answers, token, timeout, message, address):
     file = tmp_path / "address"
@@ -129,6 +134,16 @@ def test_the_address_is_that_of_the_load_balancer(tmp_path, answers, token, time
                               "--timeout", timeout, *server)
     assert message in output
     assert (code, file.read_text() if file.exists() else None) == (0 if address else 1, address)
+
+
+def test_the_previous_address_is_kept_if_the_api_server_stays_away(tmp_path):
+    file = tmp_path / "address"
+    file.write_text("192.0.2.7:9094")
+    with api_server(tmp_path, "reader", {}) as stopped:
+        pass
+    code, output = vltava("kubernetes", "load-balancer", "--namespace=shop", "--service=b-0", "--file", file,
+                          "--timeout=0", *stopped)
+    assert (code, file.read_text()) == (0, "192.0.2.7:9094") and "keeping the previous address" in output, output
 
 
 @pytest.mark.parametrize(("node", "token", "message", "rack"), [

@@ -1,4 +1,4 @@
-"""The Helm chart's second claim, for the journal."""
+"""The Helm chart's second claim, for the journal, and when claims are deleted."""
 
 from test_chart_workers import helm, render
 
@@ -18,3 +18,8 @@ def test_there_is_none_by_default_and_half_a_setup_is_refused():
     assert "journal" not in str([rendered["StatefulSet/vltava"], rendered["ConfigMap/vltava"]])
     assert "needs storage.journalSize" in helm({"storage": {"journalClassName": "fast"}}).stderr
     assert "is set by the chart" in helm({"config": {"vltava.journal.dir": "/tmp"}}).stderr
+
+
+def test_claims_can_be_deleted_with_the_cluster_but_never_by_a_scale_in():
+    spec = render({"storage": {"deleteClaims": True}})["StatefulSet/vltava"]["spec"]
+    assert spec["persistentVolumeClaimRetentionPolicy"] == {"whenDeleted": "Delete", "whenScaled": "Retain"}

@@ -1,5 +1,8 @@
 """The chart's list of listeners: what it renders and refuses, and its settings on local processes."""
 
+import json
+import re
+import subprocess
 from pathlib import Path
 
 import kubernetes_validate
@@ -7,7 +10,8 @@ import pytest
 import yaml
 from chart_pods import Pods
 from test_chart_policies import LOGINS, SINGLE, templates
-from test_chart_workers import SECURED, helm, render
+from test_chart_schema import HELM
+from test_chart_workers import CHART, SECURED, helm, render
 from test_kubernetes import VERSIONS
 
 from harness import certificates
@@ -18,6 +22,9 @@ INTERNAL = {"name": "internal", "port": 9092}
 CLOUD = {"name": "cloud", "port": 9095, "type": "LoadBalancer"}
 TLS = {"tls": {"secretName": "tls"}}
 SASL = {"sasl": {"secretName": "admin"}}
+ACLS = {"sasl": {"acls": True}}
+MUTUAL = INTERNAL | {"authentication": "certificate"}
+DOMAIN = {"domain": "a.example"}
 
 
 def tls_secret(authority, identity):
@@ -57,12 +64,64 @@ def test_the_released_values_are_two_entries_of_the_list():
     (second(saslMechanisms=["PLAIN"]), "needs authentication=sasl"),
     (second(authentification="sasl"), "authentification"),
     ({"listeners": [CLOUD]}, "needs an Internal listener"),
-    ({"listeners": [INTERNAL | {"authentication": "none"}, CLOUD]} | SASL, "add one, or set sasl.acls=false"),
+    ({"listeners": [INTERNAL | {"authentication": "none"}, CLOUD]} | SASL, "on which the chart's Jobs log in"),
+    (ACLS, "on which the chart's Jobs log in"),
+    ({"listeners": [MUTUAL | {"clientCaSecretName": "clients"}]} | TLS, "needs trustBrokerCa"),
+    ({"listeners": [MUTUAL]} | TLS | ACLS, "set tls.subject"),
+    ({"listeners": [MUTUAL], "connect": {"enabled": True}} | TLS, "cannot log in with a certificate"),
+    ({"listeners": [INTERNAL, CLOUD | DOMAIN], "external": {"enabled": True, "type": "LoadBalancer"} | DOMAIN},
+     "external: the host vltava-0.a.example is taken by listeners[cloud]"),
+    ({"listeners": [INTERNAL, *({"name": name, "port": port, "type": "Ingress"} | DOMAIN
+                                for name, port in {"a": 9095, "b": 9096}.items())]} | TLS, "vltava.a.example is taken"),
+    (second(type="Ingress", brokerHosts=["a", "b", "a"]) | TLS, "the host a is taken"),
+    (second(type="LoadBalancer") | {"image": {"tag": "0.1.5"}}, "cannot discover load balancers"),
+    (second(type="LoadBalancer") | {"networkPolicy": {"enabled": True, "allowExternalEgress": False}}, "extraEgress"),
+    (second(type="LoadBalancer", advertisedPorts=[1, 2, 3]), "advertisedPorts needs domain"),
     ({"listeners": ["PLAINTEXT://:9092"]}, "listeners: write it as a list, with the name"),
 ])
 def test_what_cannot_work_is_refused(values, message):
     done = helm(values)
     assert done.returncode == 1 and message in done.stderr, done.stderr
+
+
+def test_the_notes_warn_of_an_exposed_listener_without_a_login():
+    values = TLS | SASL | {"listeners": [INTERNAL, CLOUD | {"authentication": "none"}]}
+    notes = subprocess.run([HELM, "install", "vltava", CHART, "--dry-run=client", "--values=-"],
+                           input=json.dumps(values), capture_output=True, text=True, check=True).stdout
+    assert re.findall(r"Port (\d+) is exposed without a login", notes) == ["9095"]
+
+
+def test_named_load_balancers_can_have_one_for_bootstrapping():
+    resources = render(second(type="LoadBalancer", loadBalancerNames=list("abc"), bootstrapHost="all"))
+    assert resources["Service/vltava-b"]["spec"]["type"] == "LoadBalancer"
+
+
+def test_a_broker_advertises_a_forwarded_port(tmp_path):
+    resources = render(second(type="NodePort", nodePort=30000, host="a.example", advertisedPorts=[443, 444, 445]))
+    assert resources["Service/vltava-1-b"]["spec"]["ports"][0]["nodePort"] == 30002
+    assert "B://a.example:444" in Pods(resources, tmp_path, {}).check(1)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("trust", [{}, {"clientCaSecretName": "clients", "trustBrokerCa": True}])
+def test_with_only_certificates_the_jobs_are_super_users_and_clients_are_not(trust, tmp_path, request):
+    clients = certificates.Authority(tmp_path / "clients", "clients") if trust else certificates.shared()
+    file = {"topics": [{"name": "orders", "partitions": 1}],
+            "acls": [{"principal": "User:CN=shop", "operations": ["read"], "topic": "orders"}]}
+    resources = render(SINGLE | ACLS | {"tls": {"secretName": "tls", "subject": "CN=chart"},
+                                        "listeners": [MUTUAL | trust], "provisioning": {"enabled": True, "file": file}})
+    pods = Pods(resources, tmp_path, secrets() | {"clients": {"ca.crt": clients.certificate.read_text()}})
+    request.addfinalizer(pods.destroy)
+    pods.start(0)
+    pods.wait_ready(0)
+    pods.run_job("vltava-provisioning")
+    pods.run_job("vltava-drain")
+
+    settings = {"security.protocol": "SSL"} | certificates.shared().settings() | clients.issue("shop").settings()
+    (tmp_path / "client").write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
+    shop = (f"--bootstrap-server=127.0.0.1:{pods.ports[0]['9092']}", "--command-config", tmp_path / "client")
+    assert "orders" in run_vltava("topics", "list", *shop).stdout
+    assert "authoriz" in run_vltava("topics", "create", "other", *shop, code=1).stderr.lower()
 
 
 def test_only_discovery_gets_a_token_and_only_for_its_services():

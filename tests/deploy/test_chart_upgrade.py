@@ -1,14 +1,16 @@
-"""The values of each released chart still render the same resources."""
+"""The values of each released chart still render the same resources, and harmful upgrades are refused."""
 
+import json
 import shutil
 import tarfile
 from pathlib import Path
 
 import pytest
-from test_chart_workers import CHART, SECURED, render
+from test_chart_workers import CHART, SECURED, helm, render
 
 #: git archive --format=tar.gz --prefix=vltava/ <release>:deploy/helm/vltava
 RELEASED = sorted(Path(__file__).parent.glob("*-chart.tar.gz"))
+LAST = Path(__file__).with_name("d3f33d2-chart.tar.gz")
 EVERYTHING = SECURED | {
     "replicas": 4, "storage": {"className": "fast", "journalSize": "1Gi"}, "rack": {"fromNode": True},
     "console": {"enabled": True}, "external": {"enabled": True}, "podLabels": {"team": "a"},
@@ -30,24 +32,26 @@ PARENT = {"global": {"imageRegistry": "mirror.example", "imagePullSecrets": "par
 each_release = pytest.mark.parametrize("released", RELEASED, ids=lambda path: path.name.partition("-")[0])
 
 
-def comparable(resource):
-    """Without the chart's version, and the checksum of the pod template's text."""
+def comparable(resource, released):
+    """Without the chart's version, and for older charts without the checksum of the pod template's text."""
     resource["metadata"]["labels"].pop("helm.sh/chart")
-    resource["metadata"].get("annotations", {}).pop("vltava/pod-template", None)
+    if released != LAST:
+        resource["metadata"].get("annotations", {}).pop("vltava/pod-template", None)
     return resource
 
 
 @each_release
 @pytest.mark.parametrize(("release", "values"), [("vltava", PARENT), ("shop", EVERYTHING), ("my-vltava-1", BALANCED)])
 def test_the_resources_stay(released, release, values):
-    before, after = ({name: comparable(one) for name, one in render(values, chart=chart, release=release).items()}
+    before, after = ({name: comparable(one, released)
+                      for name, one in render(values, chart=chart, release=release).items()}
                      for chart in (released, CHART))
     assert after == before
 
 
 @pytest.mark.parametrize("values", [BY_NAME, BY_HOST])
 def test_the_listeners_stay(values):
-    test_the_resources_stay(Path(__file__).with_name("d3f33d2-chart.tar.gz"), "vltava", values)
+    test_the_resources_stay(LAST, "vltava", values)
 
 
 @each_release
@@ -60,3 +64,25 @@ def test_reused_values_need_no_new_default(released, tmp_path):
                            "metrics": {"serviceMonitor": {"enabled": True}, "prometheusRule": {"enabled": True}}}
     for some in ({}, values):
         assert render(some, chart=tmp_path / "vltava") == render(some)
+
+
+@pytest.fixture(scope="module")
+def upgrading(tmp_path_factory):
+    """A copy of the chart whose checks find a StatefulSet of the last chart."""
+    chart = shutil.copytree(CHART, tmp_path_factory.mktemp("upgrading") / "vltava")
+    running = render({"storage": {"size": "1536Mi"}}, chart=LAST)["StatefulSet/vltava"]
+    (chart / "running.json").write_text(json.dumps(running))
+    checks = chart / "templates/_checks.tpl"
+    lookup = 'lookup "apps/v1" "StatefulSet" .Release.Namespace (include "vltava.name" .)'
+    checks.write_text(checks.read_text().replace(lookup, '.Files.Get "running.json" | fromJson'))
+    return chart
+
+
+@pytest.mark.parametrize(("values", "refusal"), [
+    ({"listeners": [{"name": "internal", "port": 9092}, {"name": "plain", "port": 9095}]}, ""),
+    ({"listeners": [{"name": "plain", "port": 9092}]}, "Keep the name internal"),
+    ({"storage": {"size": "1Ti"}}, 'from 1536Mi to 1Ti; see "Grow the volumes"'),
+])
+def test_an_upgrade_keeps_names_and_sizes(upgrading, values, refusal):
+    done = helm({"storage": {"size": "1.5Gi"}} | values, chart=upgrading)
+    assert done.returncode == bool(refusal) and refusal in done.stderr, done.stderr

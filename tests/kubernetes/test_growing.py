@@ -23,7 +23,9 @@ def usable_bytes(address):
 def test_the_volumes_grow_without_a_restart(cluster):
     manual = (DEPLOY.parent / "docs/operate/kubernetes.md").read_text()
     script = manual.split("## Grow the volumes")[1].split("```")[1].removeprefix("sh")
-    brokers, values = Brokers("growing", "vltava"), {"storage": {"className": volumes.GROWING_CLASS}}
+    brokers = Brokers("growing", "vltava")
+    # The StatefulSet then owns the claims, which must outlast its replacement.
+    values = {"storage": {"className": volumes.GROWING_CLASS, "deleteClaims": True}}
     with namespace("growing"):
         chart.install("vltava", "growing", values)
         brokers.wait_ready()
@@ -32,8 +34,8 @@ def test_the_volumes_grow_without_a_restart(cluster):
         load.check()
         before = brokers.pod_ids()
         assert all(usable_bytes(address) <= 20 * GIB for address in brokers.addresses())
-        with pytest.raises(CommandFailed, match="from 20Gi to 50Gi; see .*Grow the volumes"):
-            chart.install("vltava", "growing", {"storage": values["storage"] | {"size": "50Gi"}})
+        with pytest.raises(CommandFailed, match="from 20Gi to 1Ti; see .*Grow the volumes"):
+            chart.install("vltava", "growing", {"storage": values["storage"] | {"size": "1Ti"}})
 
         run("env", f"--chdir={DEPLOY.parent}", "sh", "-ec", script.replace("-n vltava", "-n growing"))
         brokers.wait_rolled_out()
@@ -47,3 +49,6 @@ def test_the_volumes_grow_without_a_restart(cluster):
         assert [claim["status"]["capacity"]["storage"] for claim in claims] == ["50Gi"] * 4
         assert before < brokers.pod_ids()
         load.finish()
+
+        run("helm", "uninstall", "vltava", "--namespace=growing")
+        wait_for("the claims to be deleted", lambda: not get("pvc", "--namespace=growing")["items"])

@@ -100,6 +100,8 @@ def test_an_update_adds_listeners_and_waits_for_the_load_balancers(brokers, load
     roll(brokers, load, upgrade)
     with pytest.raises(CommandFailed, match="cannot change the quorum"):
         chart.install("vltava", "listeners", LISTED | {"controllerPort": 9090})
+    with pytest.raises(CommandFailed, match="Keep the name internal"):
+        chart.install("vltava", "listeners", LISTED | {"listeners": [{"name": "apps", "port": 9092}]})
 
 
 def test_each_listener_has_its_own_addresses_and_login(brokers, partners):

@@ -46,7 +46,7 @@ rack:
 # An upgrade that would stop a running broker while another is unready is refused, unless it creates this revision of the release.
 allowUnreadyAtRevision: 0
 
-# The volume of each broker. An upgrade alone cannot change these; the manual explains how to grow them.
+# The volume of each broker. An upgrade alone cannot change a size or a class; the manual explains how to grow the volumes.
 storage:
   size: 20Gi
   # Empty selects the class that useGlobal gives, or else the cluster's default class.
@@ -55,6 +55,8 @@ storage:
   # Only for a new installation.
   journalSize: ""
   journalClassName: ""
+  # Deletes the claims, and so all data, with the StatefulSet, as by `helm uninstall`. A scale-in still keeps its claims.
+  deleteClaims: false
 
 persistence:
   # Without it, a pod's data is deleted with the pod. Only for data that you can lose.
@@ -71,16 +73,23 @@ tls:
   # An entry of that Secret with both key and certificate, such as cert-manager's tls-combined.pem, to use in
   # place of tls.key and tls.crt.
   combinedKey: ""
+  # That certificate's subject, such as CN=vltava,O=Example, which becomes a super user. With ACLs, the Jobs need it
+  # unless an Internal listener has SCRAM. If `config` sets super.users, list it there too.
+  subject: ""
 
 sasl:
   # A Secret with the username and password of the first user, who is the super user. It turns on SCRAM logins and
   # ACLs. Without TLS it also needs the entry controller-password, with which nodes log in to each other.
   # No value may contain a double quote, nor the username a semicolon.
   secretName: ""
-  # If false, logins come without ACLs, and every client of every listener may do everything.
-  acls: true
+  # ACLs for all listeners, also for logins by certificate. By default true if secretName is set.
+  # Without them, every client of every listener may do everything.
+  # acls: true
 
 # The listeners for clients. The default is one, named internal, on port 9092. Only name and port are required.
+# An upgrade cannot give a running port another name. Add a listener on a new port, move the clients, and then remove the old one.
+# The Jobs need an Internal listener without tlsSecretName. They take the first with SCRAM-SHA-512, or else, without ACLs, the
+# first without a login, or else the first that accepts the brokers' certificate. The console and the workers cannot use the last.
 # listeners:
 #   - name: apps
 #     port: 9092
@@ -94,14 +103,19 @@ sasl:
 #     saslMechanisms: []
 #     # certificate: a Secret whose ca.crt issues the clients' certificates. By default tls.secretName.
 #     clientCaSecretName: ""
+#     # With clientCaSecretName: also accepts every certificate from the ca.crt of tls.secretName, such as that of the Jobs.
+#     trustBrokerCa: false
 #     # Internal, NodePort, LoadBalancer or Ingress. NodePort and LoadBalancer take the values that `external` explains.
 #     type: Internal
 #     # NodePort: each broker's port, instead of those that follow nodePort. A change to a list restarts the brokers.
 #     brokerNodePorts: []
 #     # NodePort or Ingress: the name that each broker advertises, instead of host or domain.
 #     brokerHosts: []
+#     # Not Internal: the port that each broker advertises, if something forwards it. A LoadBalancer then needs domain or a list.
+#     advertisedPorts: []
 #     # Ingress: a broker advertises <pod>.<domain>:443, and clients bootstrap at <name>.<domain> or bootstrapHost.
 #     domain: ""
+#     # With loadBalancerNames, it adds a load balancer for bootstrapping, at which you point this name.
 #     bootstrapHost: ""
 #     # LoadBalancer or Ingress: its class.
 #     className: ""

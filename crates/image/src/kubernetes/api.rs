@@ -1,9 +1,10 @@
 //! Reads one object from the Kubernetes API, as the pod's service account.
 
+use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, bail};
 use hyper::body::Bytes;
 use hyper::{Request, StatusCode, header};
 use serde_json::Value;
@@ -14,6 +15,16 @@ use vltava_types::HostPort;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_RESPONSE_BYTES: usize = 4 << 20;
+
+/// The context of an error that may pass by itself.
+#[derive(Debug)]
+pub struct Unavailable;
+
+impl fmt::Display for Unavailable {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("the API server is unavailable")
+    }
+}
 
 #[derive(clap::Args)]
 pub struct ApiServer {
@@ -42,10 +53,14 @@ impl ApiServer {
             .header(header::AUTHORIZATION, format!("Bearer {}", String::from_utf8_lossy(&token).trim()))
             .header(header::ACCEPT, media_types)
             .body(Bytes::new())?;
-        let response = HttpClient::new(TIMEOUT, MAX_RESPONSE_BYTES).with_tls(tls).send(request).await?;
+        let response = HttpClient::new(TIMEOUT, MAX_RESPONSE_BYTES).with_tls(tls).send(request).await;
+        let response = response.context(Unavailable)?;
         match response.status() {
             StatusCode::OK => Ok(vltava_json::from_slice(response.body())?),
             StatusCode::FORBIDDEN => bail!("the pod's service account needs {needed_role}"),
+            status if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS => {
+                Err(anyhow!("it answered {status}").context(Unavailable))
+            }
             status => bail!("the API server answered {status}"),
         }
     }

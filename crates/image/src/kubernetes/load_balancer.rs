@@ -10,7 +10,7 @@ use vltava_cli::console::Console;
 use vltava_host::fs;
 use vltava_types::HostPort;
 
-use super::api::ApiServer;
+use super::api::{ApiServer, Unavailable};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const NEEDED_ROLE: &str = "a Role that allows `get` on that Service";
@@ -26,14 +26,14 @@ pub struct Arguments {
     /// The file to write, as host:port.
     #[arg(long)]
     file: PathBuf,
-    /// How long to wait for an address.
+    /// How long to wait for an address. If the API server is still unavailable then, an address in the file is kept.
     #[arg(long, value_name = "SECONDS", default_value_t = 300)]
     timeout: u32,
     #[command(flatten)]
     api_server: ApiServer,
 }
 
-/// Kubernetes runs an init container again after a failure, so only a missing address is waited for.
+/// A pod's containers start again after a restart of its node, and then find the file of the previous run.
 pub async fn run(arguments: &Arguments, console: &mut Console<'_>) -> anyhow::Result<()> {
     let Arguments { namespace, service, file, timeout, api_server } = arguments;
     let path = format!("namespaces/{namespace}/services/{service}");
@@ -41,14 +41,24 @@ pub async fn run(arguments: &Arguments, console: &mut Console<'_>) -> anyhow::Re
     console.line(format_args!("waiting for the load balancer of Service {service}"))?;
     let address = loop {
         let described = api_server.get(&path, "application/json", NEEDED_ROLE).await;
-        let described = described.with_context(|| format!("cannot read Service {service}"))?;
-        if let Some(address) = address(&described) {
-            break address;
+        let is_late = deadline <= Instant::now();
+        match described.with_context(|| format!("cannot read Service {service}")) {
+            Ok(described) => {
+                if let Some(address) = address(&described) {
+                    break address;
+                }
+                ensure!(
+                    !is_late,
+                    "Service {service} has no load balancer after {timeout} s; `kubectl describe service` may say why"
+                );
+            }
+            Err(error) if !error.is::<Unavailable>() => return Err(error),
+            Err(error) if !is_late => console.line(format_args!("{error:#}; retrying"))?,
+            Err(error) if fs::read(file).is_ok_and(|previous| !previous.is_empty()) => {
+                return Ok(console.line(format_args!("{error:#}; keeping the previous address"))?);
+            }
+            Err(error) => return Err(error),
         }
-        ensure!(
-            Instant::now() < deadline,
-            "Service {service} has no load balancer after {timeout} s; `kubectl describe service` may say why"
-        );
         sleep(POLL_INTERVAL).await;
     };
     fs::write(file, &address).with_context(|| format!("cannot write {}", file.display()))?;

@@ -17,7 +17,7 @@ known:
   provisioning: [allowDestructive, enabled, extraEnvVars, extraEnvVarsCM, extraEnvVarsSecret, extraVolumeMounts, extraVolumes,
                  file, podAnnotations, podLabels]
   sasl: [acls, secretName]
-  tls: [combinedKey, secretName]
+  tls: [combinedKey, secretName, subject]
 
 # Patterns of Bitnami's values, without a leading `controller.` or `broker.`. The first match applies.
 advice:
@@ -28,7 +28,7 @@ advice:
   - values: persistence\.storageClass
     instead: use storage.className
   - values: persistence(\..*)?|persistentVolumeClaimRetentionPolicy
-    instead: use only persistence.enabled, persistence.existingClaim, storage.size and storage.className, at the top level
+    instead: use only persistence.enabled, persistence.existingClaim, storage.size, storage.className and storage.deleteClaims, at the top level
   - values: listeners|advertisedListeners|auth|allowPlaintextListener|listenerSecurityProtocolMap|interBrokerListenerName
     instead: remove it for PLAINTEXT, or use tls.secretName and sasl.secretName; the list `listeners` can set both for each listener
   - values: sasl\.(enabledMechanisms|oauthbearer)

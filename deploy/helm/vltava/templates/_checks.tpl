@@ -13,6 +13,9 @@
 {{- if and .Values.tls.combinedKey (not .Values.tls.secretName) }}
 {{- fail "tls.combinedKey needs tls.secretName" }}
 {{- end }}
+{{- if and .Values.tls.subject (not .Values.tls.secretName) }}
+{{- fail "tls.subject needs tls.secretName" }}
+{{- end }}
 {{- with .Values.tieredStorage }}
 {{- if and (or .secretName .endpoint .azureAccount .instanceCredentials) (not .url) }}
 {{- fail "tiered storage needs tieredStorage.url" }}
@@ -80,9 +83,16 @@ voters={{ int .Values.voters }}, tls={{ not (empty .Values.tls.secretName) }}{{ 
 {{- range $claims }}
 {{- $size := .spec.resources.requests.storage }}
 {{- $wanted := eq .metadata.name "data" | ternary $.Values.storage.size $.Values.storage.journalSize }}
-{{- /* The API server may write a size in another unit. It then refuses a change itself. */}}
-{{- if and (ne $size $wanted) (eq (trimAll "0123456789" $size) (trimAll "0123456789" $wanted)) }}
+{{- if ne (include "vltava.bytes" $size) (include "vltava.bytes" $wanted) }}
 {{- fail (printf "an upgrade alone cannot change the size of the %s volumes from %s to %s; see \"Grow the volumes\" in docs/operate/kubernetes.md" .metadata.name $size $wanted) }}
+{{- end }}
+{{- end }}
+{{- /* A broker tells a client only of the brokers that have a listener of the same name. */}}
+{{- range $listener := include "vltava.listeners" . | fromJsonArray }}
+{{- range (dig "spec" "template" "spec" "containers" list $statefulSet | first | default dict).ports }}
+{{- if and (eq (int .containerPort) (int $listener.port)) (not (has .name (list $listener.portName "schema-registry"))) }}
+{{- fail (printf "%s: a rolling update cannot rename the listener on port %d, because old and new brokers would hide each other from its clients. Keep the name %s, or add the new listener on another port" $listener.path (int $listener.port) (eq .name "kafka" | ternary "internal" .name)) }}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- end }}

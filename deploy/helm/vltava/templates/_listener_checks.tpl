@@ -11,6 +11,7 @@
 {{- $_ := set $names . "the chart" }}
 {{- end }}
 {{- $nodePorts := dict }}
+{{- $hosts := dict }}
 {{- range $listener := include "vltava.listeners" . | fromJsonArray }}
 {{- include "vltava.claim" (list $names "name" .name .path) }}
 {{- include "vltava.claim" (list $ports "port" (int .port) .path) }}
@@ -19,7 +20,33 @@
 {{- end }}
 {{- include "vltava.checkLogin" (list $ .) }}
 {{- include "vltava.checkExposure" (list $ .) }}
+{{- range include "vltava.routedHosts" (list $ .) | fromJsonArray }}
+{{- include "vltava.claim" (list $hosts "host" . $listener.path) }}
 {{- end }}
+{{- if and .discovers (regexMatch `^v?0\.1\.[0-5]([-@]|$)` $.Values.image.tag) }}
+{{- fail (printf "%s: the image %s cannot discover load balancers. Upgrade it first, or set domain, loadBalancerIPs or loadBalancerNames" .path $.Values.image.tag) }}
+{{- end }}
+{{- $policy := $.Values.networkPolicy | default dict }}
+{{- if and .discovers $policy.enabled (eq (toString $policy.allowExternalEgress) "false") (not $policy.extraEgress) }}
+{{- fail (printf "%s discovers its load balancers, and needs a rule for the API server in networkPolicy.extraEgress" .path) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Takes the root and a listener. Returns the names that must each lead to only one of its Services, as JSON. */}}
+{{- define "vltava.routedHosts" -}}
+{{- $name := include "vltava.name" (first .) }}
+{{- $listener := last . }}
+{{- $hosts := list }}
+{{- if eq $listener.type "Ingress" }}
+{{- $hosts = append $listener.hosts ($listener.bootstrapHost | default (and $listener.domain (print $name "." $listener.domain))) }}
+{{- end }}
+{{- if $listener.domain }}
+{{- range until (int (first .).Values.replicas) }}
+{{- $hosts = append $hosts (printf "%s-%d.%s" $name . $listener.domain) }}
+{{- end }}
+{{- end }}
+{{- compact $hosts | toJson }}
 {{- end }}
 
 {{/* Takes the owners so far, the kind of what they own, a new one of that kind, and its owner. */}}
@@ -50,6 +77,9 @@
 {{- if and .clientCaSecretName (ne .authentication "certificate") }}
 {{- fail (printf "%s.clientCaSecretName needs authentication=certificate" .path) }}
 {{- end }}
+{{- if and .trustBrokerCa (not (and .clientCaSecretName $values.tls.secretName)) }}
+{{- fail (printf "%s.trustBrokerCa needs clientCaSecretName and tls.secretName" .path) }}
+{{- end }}
 {{- if and (eq .authentication "certificate") (not .clientCaSecretName) (not $values.tls.secretName) }}
 {{- fail (printf "%s.authentication=certificate needs clientCaSecretName or tls.secretName" .path) }}
 {{- end }}
@@ -62,9 +92,9 @@
 {{- $listener := last . }}
 {{- $path := $listener.path }}
 {{- $keysByType := dict
-  "NodePort" (list "annotations" "nodePort" "brokerNodePorts" "host" "brokerHosts")
-  "LoadBalancer" (list "annotations" "className" "domain" "loadBalancerIPs" "loadBalancerNames" "loadBalancerAnnotations" "loadBalancerSourceRanges")
-  "Ingress" (list "annotations" "className" "domain" "brokerHosts" "bootstrapHost") }}
+  "NodePort" (list "advertisedPorts" "annotations" "nodePort" "brokerNodePorts" "host" "brokerHosts")
+  "LoadBalancer" (list "advertisedPorts" "annotations" "className" "domain" "bootstrapHost" "loadBalancerIPs" "loadBalancerNames" "loadBalancerAnnotations" "loadBalancerSourceRanges")
+  "Ingress" (list "advertisedPorts" "annotations" "className" "domain" "brokerHosts" "bootstrapHost") }}
 {{- range $key, $value := $listener }}
 {{- $types := list }}
 {{- range $type, $keys := $keysByType }}
@@ -82,6 +112,12 @@
 {{- with $listener }}
 {{- if and (eq .type "NodePort") (not .nodePort) }}
 {{- fail (printf "%s.type=NodePort needs nodePort, at which clients bootstrap" $path) }}
+{{- end }}
+{{- if and .advertisedPorts .discovers }}
+{{- fail (printf "%s.advertisedPorts needs domain, loadBalancerIPs or loadBalancerNames" $path) }}
+{{- end }}
+{{- if and .bootstrapHost .loadBalancerIPs }}
+{{- fail (printf "%s.bootstrapHost cannot be combined with loadBalancerIPs, one of which its Service could be given" $path) }}
 {{- end }}
 {{- if and .host .hosts }}
 {{- fail (printf "%s takes host, or instead brokerHosts" $path) }}

@@ -7,6 +7,7 @@ An entry has the values of `listeners`, with the defaults for `type`, `tls` and 
   protocol            its security protocol
   hosts               what the brokers advertise, by ordinal, if the values list that
   nodePorts           the brokers' node ports, by ordinal
+  ports               the ports that the brokers advertise, by ordinal, unless the type gives all the same
   discovers           whether the brokers ask the Kubernetes API for their addresses
 */}}
 {{- define "vltava.listeners" -}}
@@ -39,6 +40,7 @@ An entry has the values of `listeners`, with the defaults for `type`, `tls` and 
 {{- end }}
 {{- end }}
 {{- $_ := set . "nodePorts" (.brokerNodePorts | default $nodePorts) }}
+{{- $_ := set . "ports" (.advertisedPorts | default .nodePorts) }}
 {{- end }}
 {{- toJson $declared }}
 {{- end }}
@@ -56,24 +58,35 @@ An entry has the values of `listeners`, with the defaults for `type`, `tls` and 
 
 {{/*
 The listener of the Jobs, the workers, the console, the schema registry and commands in a pod, as JSON.
-Those trust only the authority of tls.secretName, and can log in only with SCRAM.
+Those trust only the authority of tls.secretName. They log in with SCRAM, or else the Jobs present the brokers' certificate.
 */}}
 {{- define "vltava.ownListener" -}}
 {{- $first := dict }}
 {{- range include "vltava.listenersThatAre" (list . "Internal") | fromJsonArray | reverse }}
-{{- if and (not .tlsSecretName) (or (not .saslMechanisms) (has "SCRAM-SHA-512" .saslMechanisms)) }}
+{{- $takesScram := or (not .saslMechanisms) (has "SCRAM-SHA-512" .saslMechanisms) }}
+{{- if and (not .tlsSecretName) $takesScram (or (not .clientCaSecretName) .trustBrokerCa) }}
 {{- $_ := set $first .authentication . }}
 {{- end }}
 {{- end }}
-{{- if and (not $first.sasl) (include "vltava.hasAcls" .) }}
-{{- fail "with ACLs, listeners needs an Internal listener with SCRAM-SHA-512 and no tlsSecretName, on which the chart's Jobs log in; add one, or set sasl.acls=false" }}
+{{- $hasAcls := include "vltava.hasAcls" . }}
+{{- $own := or $first.sasl (and (not $hasAcls) $first.none) $first.certificate }}
+{{- if not $own }}
+{{- fail "listeners needs an Internal listener without tlsSecretName, on which the chart's Jobs log in: one with SCRAM-SHA-512, which needs sasl.secretName, or one with authentication=certificate, which needs trustBrokerCa if it has clientCaSecretName" }}
 {{- end }}
-{{- or $first.sasl $first.none | required "listeners needs an Internal listener for the chart's Jobs, with SCRAM-SHA-512 or no authentication, and no tlsSecretName" | toJson }}
+{{- if eq $own.authentication "certificate" }}
+{{- if and $hasAcls (not .Values.tls.subject) }}
+{{- fail "with ACLs, the chart's Jobs need a super user: set tls.subject to the subject of the brokers' certificate, such as CN=vltava" }}
+{{- end }}
+{{- if or .Values.console.enabled (.Values.connect).enabled }}
+{{- fail "the console and the workers cannot log in with a certificate; add an Internal listener with SCRAM-SHA-512 and no tlsSecretName" }}
+{{- end }}
+{{- end }}
+{{- toJson $own }}
 {{- end }}
 
 {{/* Empty unless the chart turns on the authorizer. */}}
 {{- define "vltava.hasAcls" -}}
-{{ if and .Values.sasl.secretName (ne (toString .Values.sasl.acls) "false") }}true{{ end }}
+{{ if kindIs "bool" .Values.sasl.acls | ternary .Values.sasl.acls .Values.sasl.secretName }}true{{ end }}
 {{- end }}
 
 {{- define "vltava.controllerPort" -}}
@@ -115,7 +128,12 @@ Those trust only the authority of tls.secretName, and can log in only with SCRAM
 {{- end }}
 {{- if .clientCaSecretName }}
 {{ $prefix }}.ssl.truststore.type: PEM
+{{- if .trustBrokerCa }}
+{{ $prefix }}.ssl.truststore.location: ""
+{{ $prefix }}.ssl.truststore.certificates: "${directory:/etc/vltava/client-ca-{{ .name }}:ca.crt}\n${directory:/etc/vltava/tls:ca.crt}"
+{{- else }}
 {{ $prefix }}.ssl.truststore.location: /etc/vltava/client-ca-{{ .name }}/ca.crt
+{{- end }}
 {{- end }}
 {{- end }}
 {{- $own := include "vltava.ownListener" . | fromJson }}
@@ -143,7 +161,7 @@ CONTROLLER://{{ $podHost }}:{{ include "vltava.controllerPort" . }}
 ${directory:/etc/vltava/addresses:{{ .name }}}
 {{- else }}
 {{- if .hosts }}{{ $entry }}.host}{{ else if .domain }}$(POD_NAME).{{ .domain }}{{ else }}{{ .host | default "$(HOST_IP)" }}{{ end }}:
-{{- if .nodePorts }}{{ $entry }}.port}{{ else if eq .type "Ingress" }}443{{ else }}{{ int .port }}{{ end }}
+{{- if .ports }}{{ $entry }}.port}{{ else if eq .type "Ingress" }}443{{ else }}{{ int .port }}{{ end }}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -1,4 +1,4 @@
-{{/* The pod template. Any change to it replaces every pod. */}}
+{{/* The pod template. Any change to it replaces every pod. checkReadiness takes any change to its text for one, even in a comment. */}}
 {{- define "vltava.pod" -}}
 {{- $name := include "vltava.name" . }}
 {{- $host := print "$(POD_NAME)." (include "vltava.podDomain" .) }}
@@ -11,6 +11,9 @@
 {{- range $listeners }}
 {{- if .nodePorts }}
 {{- $_ := set $annotations (print "vltava/node-port" .suffix) (.brokerNodePorts | default (int .nodePort) | toJson) }}
+{{- end }}
+{{- if .advertisedPorts }}
+{{- $_ := set $annotations (print "vltava/advertised-ports" .suffix) (toJson .advertisedPorts) }}
 {{- end }}
 {{- if .hosts }}
 {{- $_ := set $annotations (print "vltava/load-balancers" .suffix) (toJson .hosts | sha256sum) }}
@@ -62,7 +65,7 @@ spec:
   {{- end }}
     {{- if (.Values.rack).fromNode }}
     - name: rack
-      {{- include "vltava.initContainer" (list . "rack") | nindent 6 }}
+      {{- include "vltava.initContainer" . | nindent 6 }}
       args:
         - kubernetes
         - rack
@@ -75,10 +78,11 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: spec.nodeName
+      {{- include "vltava.initMounts" "rack" | nindent 6 }}
     {{- end }}
     {{- range $discovering }}
     - name: address-{{ .name }}
-      {{- include "vltava.initContainer" (list $ "addresses") | nindent 6 }}
+      {{- include "vltava.initContainer" $ | nindent 6 }}
       args:
         - kubernetes
         - load-balancer
@@ -91,6 +95,7 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.name
+      {{- include "vltava.initMounts" "addresses" | nindent 6 }}
     {{- end }}
   containers:
     - name: broker
@@ -98,13 +103,13 @@ spec:
       args: [serve, /etc/vltava/config/server.properties]
       ports:
         {{- range include "vltava.listenersThatAre" (list . "Internal") | fromJsonArray }}
-        - name: {{ quote .portName }}
+        - name: {{ toYaml .portName }}
           containerPort: {{ int .port }}
         {{- end }}
         - name: controller
           containerPort: {{ include "vltava.controllerPort" . }}
         {{- range include "vltava.listenersThatAre" (list . "Exposed") | fromJsonArray }}
-        - name: {{ quote .portName }}
+        - name: {{ toYaml .portName }}
           containerPort: {{ int .port }}
         {{- end }}
         - name: http
@@ -236,17 +241,21 @@ spec:
     {{- include "vltava.extraItems" (list . .Values.extraVolumes) | nindent 4 }}
 {{- end }}
 
-{{/* What init containers share. Takes the root, and the volume to which the container writes what it reads from the Kubernetes API. */}}
+{{/* What init containers share. */}}
 {{- define "vltava.initContainer" -}}
-{{- include "vltava.container" (first .) }}
-{{- with (first .).Values.resources }}
+{{- include "vltava.container" . }}
+{{- with .Values.resources }}
 # Other resources than the broker's could change the pod's QoS class.
 resources: {{ toJson . }}
 {{- end }}
+{{- end }}
+
+{{/* Takes the volume to which an init container writes what it reads from the Kubernetes API. */}}
+{{- define "vltava.initMounts" -}}
 volumeMounts:
-  - name: {{ last . }}
-    mountPath: /etc/vltava/{{ last . }}
-  # The broker's container has no token.
+  - name: {{ . }}
+    mountPath: /etc/vltava/{{ . }}
+  # Only this container has a token.
   - name: kubernetes
     mountPath: /etc/vltava/kubernetes
     readOnly: true

@@ -97,7 +97,13 @@ vltava.console.connect.url: http://{{ include "vltava.name" . }}-connect:8083
 {{- end }}
 {{- if .Values.sasl.secretName }}
 sasl.enabled.mechanisms: SCRAM-SHA-512,SCRAM-SHA-256
-super.users: User:${directory:/etc/vltava/sasl:username}
+{{- end }}
+{{- with compact (list (and .Values.sasl.secretName "${directory:/etc/vltava/sasl:username}") .Values.tls.subject) }}
+super.users: {{ print "User:" (join ";User:" .) | toJson }}
+{{- end }}
+{{- with .Values.tls.subject }}
+{{- /* By default, super users that `config` adds could connect as nodes. */}}
+vltava.node.principals: {{ print "User:" . | toJson }}
 {{- end }}
 {{- end }}
 

@@ -11,7 +11,7 @@ data:
   replicas: {{ int .Values.replicas | quote }}
   {{- range $listener := include "vltava.listeners" . | fromJsonArray }}
   {{- /* Each pod reads its own port, because the minimal image has no shell to calculate it. */}}
-  {{- range $ordinal, $port := .nodePorts }}
+  {{- range $ordinal, $port := .ports }}
   {{ $name }}-{{ $ordinal }}{{ $listener.suffix }}.port: {{ int $port | quote }}
   {{- end }}
   {{- range $ordinal, $host := .hosts }}

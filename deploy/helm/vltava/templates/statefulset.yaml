@@ -31,7 +31,8 @@ spec:
   {{- /* A global class of "-" selects volumes without a class. */}}
   {{- $class := include "vltava.storageClass" . }}
   persistentVolumeClaimRetentionPolicy:
-    whenDeleted: Retain
+    whenDeleted: {{ empty .Values.storage.deleteClaims | ternary "Retain" "Delete" }}
+    {{- /* A scale-in without the Jobs drains nothing, so the claims may hold the only replicas. */}}
     whenScaled: Retain
   volumeClaimTemplates:
     - metadata:
