@@ -99,6 +99,48 @@ def test_a_retention_without_its_unit_is_announced_with_what_it_deletes(own, she
     assert "2592000000" in shell.run("configs describe topic typo").stdout
 
 
+def test_an_odd_retention_is_announced_before_there_are_records(shell, tmp_path):
+    assert "topic slip will keep records for only 30ms" in shell.run("topics create slip -c retention.ms=30").stderr
+    for index, rest in enumerate(["1h", "30 -c cleanup.policy=compact", "-1"]):
+        assert shell.run(f"topics create meant{index} -c retention.ms={rest}").stderr == f"created meant{index}\n"
+
+    shell.run("configs set topic meant2 segment.bytes=64MiB")
+    before = shell.rows("configs describe topic meant2")
+    said = shell.run("configs set topic meant2 retention.ms=31536000 segment.ms=1000 segment.bytes=32MiB").stderr
+    assert "for only 8h45m" in said
+    undo(said)
+    wait_for("the old configs", lambda: shell.rows("configs describe topic meant2") == before)
+
+    (tmp_path / "f.yaml").write_text("topics: [{name: applied, config: {retention.ms: 30}}]")
+    (tmp_path / "kustomization.yaml").write_text("resources: [f.yaml]")
+    assert "for only 30ms" in shell.run(f"apply -f {tmp_path} --dry-run", 3).stderr
+
+
+def test_one_large_record_among_small_ones_is_found(own, shell):
+    create_topic(own, "mixed")
+    produce(own, "mixed", [{"value": "x"}] * 200 + [{"value": "x" * 100_000}] + [{"value": "x"}] * 200)
+    assert "will refuse writes" in shell.run("configs set topic mixed max.message.bytes=50000 --dry-run").stderr
+    assert "warning" not in shell.run("configs set topic mixed max.message.bytes=200000 --dry-run").stderr
+
+
+def test_a_replay_says_how_many_partitions_it_created(shell):
+    line = '{"key": "k", "value": "x", "partition": 2}'
+    first, second = (run_vltava("produce", "copy", "--input", "json", *shell.options, input=line) for _ in range(2))
+    assert "created copy with 3 partition" in first.stderr and second.stderr == ""
+
+
+@pytest.mark.long
+def test_a_group_that_has_caught_up_gets_its_whole_position_back(own, shell):
+    ends = list(range(1, 23))
+    create_topic(own, "wide", len(ends))
+    produce(own, "wide", ({"value": "x", "partition": end - 1} for end in ends for _ in range(end)))
+    commit(own, "current", "wide", ends)
+    said = shell.run("groups delete current").stderr
+    assert "group current will lose its position in 22 partitions" in said
+    undo(said)
+    assert committed(own, "current") == ends
+
+
 @pytest.mark.long
 def test_a_shorter_retention_counts_only_the_old_records(own, shell):
     create_topic(own, "aged", segment_ms="3600000")
@@ -135,6 +177,9 @@ def test_purges_resets_and_deletions_are_counted_and_undone(own, shell):
     create_topic(own, "work", 2)
     produce(own, "work", ({"value": "x", "partition": index % 2} for index in range(20)))
     commit(own, "workers", "work", [1, 6])
+    for line in ("groups reset workers --to latest", "purge work"):
+        assert "without --execute" in shell.run(f"{line} --dry-run").stderr
+        shell.run(f"{line} --dry-run --execute", 2)
     said = shell.run("groups reset workers --to latest --execute").stderr
     assert numbers(r"skip (\d+) unread records", said) == [sum(committed(own, "workers")) - 7]
     undo(said)
@@ -172,6 +217,7 @@ def test_apply_refuses_an_allow_list_without_its_caller(shell, tmp_path):
     (tmp_path / "f.yaml").write_text(text % "10.0.0.7")
     said = shell.run(f"apply -f {tmp_path}/f.yaml --yes --allow-destructive", 1).stderr
     assert "f.yaml:1: cannot change cluster: you (at 127.0.0.1) will no longer connect to broker 1" in said
+    assert "could not undo it" in shell.run(f"apply -f {tmp_path}/f.yaml --check", 1).stderr
     (tmp_path / "f.yaml").write_text(text % "127.0.0.1")
     assert "warning" not in shell.run(f"apply -f {tmp_path}/f.yaml --yes").stderr
 
@@ -183,7 +229,7 @@ def test_a_group_with_only_a_transaction_marker_left_has_read_everything(own, sh
     commit(own, "done", "marked", [2])
     wait_for("the marker", lambda: shell.rows("groups describe done")[0]["log_end_offset"] == 3)
     assert "group done" not in shell.run("topics delete marked --dry-run").stderr
-    assert "warning" not in shell.run("groups delete done").stderr
+    assert "unread" not in shell.run("groups delete done").stderr
 
 
 @pytest.mark.long
@@ -229,6 +275,19 @@ def test_the_clients_that_an_acl_locks_out_are_named(make_cluster, tmp_path):
         wait_for("a record", lambda: it.poll(0.2))
         assert '"bill" (alice at 127.0.0.1) will no longer use group billing' in admin.run(
             "acls delete --group billing --dry-run").stderr
+
+    admin.run("acls allow alice write --transactional-id pay --prefix")
+    before = admin.rows("acls list")
+    said = admin.run("acls delete --principal alice").stderr
+    assert '"shop" (alice at 127.0.0.1)' in said and "no longer be allowed to use transactional id pay" in said
+    undo(said)
+    wait_for("all the ACLs", lambda: admin.rows("acls list") == before)
+
+    # Without Read, no sample is fetched.
+    admin.run("acls allow bob alter,describe-configs --topic orders")
+    bob = shell_of(cluster, "bob", tmp_path)
+    wait_for("the right", lambda: "keys" in bob.run("topics grow orders -p 2 --dry-run", None).stderr)
+    assert not re.search(r"bob.*Fetch|Fetch.*bob", cluster.brokers[0].log_text())
 
     # The command does not know its own principal, because it logs in with a certificate.
     admin.run("acls allow alice alter --cluster")

@@ -56,7 +56,7 @@ def test_groups(shell):
     for group in "gh":
         shell.run(f"groups reset {group} --topic t --to earliest --execute")
     deleted = shell.run("groups delete g nope h", code=1).stderr.splitlines()
-    assert deleted[:2] == ["deleted g", "deleted h"] and deleted[2].startswith("vltava: cannot delete nope: ")
+    assert deleted[-3:-1] == ["deleted g", "deleted h"] and deleted[-1].startswith("vltava: cannot delete nope: ")
 
 
 @pytest.mark.parametrize("line", ["topics describe nope t neither", "offsets nope t neither",

@@ -30,8 +30,8 @@ pub use gather::gather;
 pub use levels::Levels;
 pub use undo::Command;
 
-/// The most effects, and the most commands, that are shown.
-const MAX_LINES: usize = 20;
+/// The most effects that are shown.
+const MAX_WARNINGS: usize = 20;
 
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -41,6 +41,10 @@ pub enum Change {
         kind: ConfigResourceType,
         name: String,
         changes: Vec<ConfigChange>,
+    },
+    CreateTopic {
+        name: String,
+        configs: Vec<(String, String)>,
     },
     DeleteTopic(String),
     /// `starts` are the partitions' new log start offsets.
@@ -81,7 +85,7 @@ pub enum Change {
 pub struct Forecast {
     /// Those that lock out the caller come first.
     pub effects: Vec<Effect>,
-    /// The commands that take back the harmful changes, as far as that is possible.
+    /// The commands that take back all the changes, as far as that is possible. None unless they take back a harmful one.
     pub undo: Vec<Command>,
     /// What could not be found out.
     pub gaps: Vec<String>,
@@ -120,7 +124,10 @@ pub fn forecast(changes: &[Change], facts: &Facts) -> Forecast {
     effects.extend(quotas::effects(changes, facts));
     effects.sort_by_key(|effect| !effect.locks_out_caller);
     let harmful = BTreeSet::from_iter(effects.iter().flat_map(|effect| &effect.causes));
-    let undo = harmful.into_iter().flat_map(|index| undo::commands(&changes[*index], facts)).collect();
+    let mut undo = vec![];
+    if harmful.into_iter().any(|index| !undo::commands(&changes[*index], facts).is_empty()) {
+        undo.extend(changes.iter().rev().flat_map(|change| undo::commands(change, facts)));
+    }
     let gaps = facts.gaps.iter().map(|gap| printable(gap)).collect();
     Forecast { effects, undo, gaps, has_failed: facts.has_failed }
 }
@@ -129,13 +136,18 @@ impl Forecast {
     /// The effects as they are shown.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
-        first_lines(self.effects.iter().map(|effect| effect.text.clone()), "effect")
+        let mut shown = Vec::from_iter(self.effects.iter().take(MAX_WARNINGS).map(|effect| effect.text.clone()));
+        let more = self.effects.len() - shown.len();
+        if more > 0 {
+            shown.push(format!("and {}", counted(more as i64, "more effect")));
+        }
+        shown
     }
 
     /// The commands for a shell. `connection` has the options that select the cluster.
     #[must_use]
     pub fn undo_lines(&self, connection: &[String]) -> Vec<String> {
-        first_lines(self.undo.iter().map(|command| command.line(connection)), "command")
+        self.undo.iter().map(|command| command.line(connection)).collect()
     }
 }
 
@@ -147,15 +159,6 @@ impl Effect {
     fn lockout(causes: &[usize], text: String) -> Self {
         Self { locks_out_caller: true, ..Self::new(causes, text) }
     }
-}
-
-fn first_lines(mut lines: impl Iterator<Item = String>, noun: &str) -> Vec<String> {
-    let mut shown = Vec::from_iter(lines.by_ref().take(MAX_LINES));
-    let more = lines.count();
-    if more > 0 {
-        shown.push(format!("and {}", counted(more as i64, &format!("more {noun}"))));
-    }
-    shown
 }
 
 fn counted(count: i64, noun: &str) -> String {

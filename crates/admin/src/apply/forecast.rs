@@ -46,6 +46,10 @@ fn change(step: &Step) -> Option<forecast::Change> {
             let (kind, name) = resource.on_wire();
             forecast::Change::Configs { kind, name, changes: alterations.iter().map(Alteration::change).collect() }
         }
+        Change::CreateTopic { name, configs, .. } => {
+            let configs = configs.iter().filter_map(|config| Some((config.name.clone(), config.to.clone()?)));
+            forecast::Change::CreateTopic { name: name.clone(), configs: configs.collect() }
+        }
         Change::Partitions { topic, to, .. } => forecast::Change::Partitions { topic: topic.clone(), count: *to },
         Change::DeleteTopic(name) => forecast::Change::DeleteTopic(name.clone()),
         Change::Quota { entity, limits } => forecast::Change::Quota { entity: entity.clone(), limits: limits.clone() },

@@ -1,9 +1,9 @@
 //! Which connected clients lose a right that they use, or their login.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use vltava_acl::{AclFilter, Operation, PatternFilter, Requester, Resource};
+use vltava_acl::{AclFilter, Operation, PatternFilter, Requester, Resource, ResourceType};
 
 use super::facts::{Facts, name_clients, or_unspecified, principal};
 use super::{Change, Effect, causes};
@@ -11,8 +11,13 @@ use crate::clients::Client;
 
 pub fn of_acls(changes: &[Change], facts: &Facts) -> Vec<Effect> {
     let Some((authorizer, before)) = &facts.access else { return vec![] };
-    let mut after = before.clone();
+    let (mut after, mut transactional_ids) = (before.clone(), BTreeSet::new());
     for change in changes {
+        if let Change::AddAcl(acl) | Change::RemoveAcl(acl) = change
+            && acl.resource_type == ResourceType::TransactionalId
+        {
+            transactional_ids.insert(acl.resource_name.as_str());
+        }
         match change {
             Change::AddAcl(acl) => _ = after.insert(acl.clone()),
             Change::RemoveAcl(acl) => _ = after.remove(acl),
@@ -42,6 +47,11 @@ pub fn of_acls(changes: &[Change], facts: &Facts) -> Vec<Effect> {
         let mut uses = Vec::from_iter(groups.map(|(name, _)| ("use group", Operation::Read, Resource::group(name))));
         uses.extend(client.writes.iter().map(|name| ("write to topic", Operation::Write, Resource::topic(name))));
         uses.extend(client.reads.iter().map(|name| ("read topic", Operation::Read, Resource::topic(name))));
+        if !client.writes.is_empty() {
+            // A broker does not say which transactional id a producer has.
+            let ids = transactional_ids.iter().map(|id| Resource::transactional_id(id));
+            uses.extend(ids.map(|id| ("be allowed to use transactional id", Operation::Write, id)));
+        }
         for (action, operation, resource) in uses {
             if loses(&principal, address, operation, resource) {
                 denied.entry((resource.name, action)).or_insert((resource, vec![])).1.push(client);

@@ -54,6 +54,10 @@ pub(super) struct Topic {
     pub readers: BTreeMap<String, BTreeMap<i32, i64>>,
     /// From a sample of its newest records.
     pub has_keys: Option<bool>,
+    /// In bytes, from the same sample.
+    pub largest_batch: Option<i64>,
+    /// The caller may take a sample.
+    pub is_readable: bool,
 }
 
 #[derive(Default)]

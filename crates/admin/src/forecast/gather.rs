@@ -14,8 +14,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 use vltava_acl::Operation;
+use vltava_client::Admin;
 use vltava_client::admin::ConfigResourceType;
-use vltava_client::{Admin, AdminError};
+use vltava_client::messages::{METADATA_VERSION, metadata_request};
 use vltava_host::clock;
 use vltava_protocol::make;
 use vltava_protocol::messages::DescribeClusterRequest;
@@ -62,7 +63,7 @@ fn needs_facts(change: &Change) -> bool {
         Change::Configs { .. } => {
             touches(change, &TOPIC_KEYS) || touches(change, &CONNECTION_KEYS) || touches(change, &[GRACE_PERIOD])
         }
-        Change::Reset { .. } => false,
+        Change::CreateTopic { .. } | Change::Reset { .. } => false,
         _ => true,
     }
 }
@@ -97,7 +98,7 @@ async fn rounds(admin: &Admin, limit: Duration, changes: &[Change], facts: &mut 
     access.add_to(facts);
 
     round.deadline = start + limit;
-    Box::pin(logs::sample_keys(&round, changes, facts)).await;
+    Box::pin(logs::sample(&round, changes, facts)).await;
     Box::pin(groups::add(&round, changes, readers, facts)).await;
     Ok(())
 }
@@ -137,10 +138,10 @@ impl Round<'_> {
     async fn topics(&self, changes: &[Change]) -> Found<BTreeMap<String, Topic>> {
         let mut names = BTreeSet::from_iter(changes.iter().filter_map(topic_with_records).cloned());
         let mut wants_all = false;
-        for change in changes.iter().filter(|change| touches(change, &TOPIC_KEYS)) {
+        for change in changes {
             match change {
                 Change::Configs { kind: ConfigResourceType::Topic, name, .. } => _ = names.insert(name.clone()),
-                _ => wants_all = true,
+                _ => wants_all |= touches(change, &TOPIC_KEYS),
             }
         }
         if names.is_empty() && !wants_all {
@@ -148,14 +149,18 @@ impl Round<'_> {
         }
         let (mut admin, names) = (self.admin.fork(), Vec::from_iter(names));
         let wanted = if wants_all { None } else { Some(&names[..]) };
-        let listed = self.within::<_, AdminError>("the topics", admin.topics(wanted)).await?;
+        let mut request = metadata_request(wanted, false);
+        request.include_topic_authorized_operations = true;
+        let listed = self.within("the topics", admin.client().call_any(METADATA_VERSION, &request)).await?.topics;
         let mut topics = BTreeMap::new();
         for topic in listed.iter().filter(|topic| topic.error_code == 0) {
             let logs = topic.partitions.iter().map(|it| {
                 let (replicas, in_sync_replicas) = (it.replica_nodes.len(), it.isr_nodes.len());
                 (it.partition_index, Log { leader: it.leader_id, replicas, in_sync_replicas, ..Log::default() })
             });
-            topics.insert(topic_name(topic).to_owned(), Topic { logs: logs.collect(), ..Topic::default() });
+            let is_readable = topic.topic_authorized_operations & Operation::bit_field([Operation::Read]) != 0;
+            topics
+                .insert(topic_name(topic).to_owned(), Topic { logs: logs.collect(), is_readable, ..Topic::default() });
         }
         Ok(topics)
     }

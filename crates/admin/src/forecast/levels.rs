@@ -8,6 +8,7 @@ use vltava_metadata::configs::{ConfigSource, broker_config, split_list, topic_co
 use vltava_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 
 use super::Change;
+use crate::apply::HIDDEN;
 
 const TOPIC: i8 = ConfigSource::DynamicTopic.code();
 const BROKER: i8 = ConfigSource::DynamicBroker.code();
@@ -65,16 +66,18 @@ pub(super) struct Configs {
 }
 
 impl Levels {
-    /// From a description with synonyms.
+    /// From a description with synonyms. It also keeps every dynamic value, for an undo.
     pub(crate) fn of(entries: &[DescribeConfigsResourceResult]) -> Self {
         let mut levels = Self::default();
-        for entry in entries.iter().filter(|entry| NAMES.contains(entry.name.as_str())) {
+        let is_dynamic = |source: i8| (TOPIC..=CLUSTER).contains(&source);
+        for entry in entries.iter().filter(|it| NAMES.contains(it.name.as_str()) || is_dynamic(it.config_source)) {
+            let hidden = entry.is_sensitive.then_some(HIDDEN);
             for synonym in &entry.synonyms {
-                levels.set(synonym.source, synonym.name.as_str(), synonym.value.as_deref());
+                levels.set(synonym.source, synonym.name.as_str(), hidden.or(synonym.value.as_deref()));
             }
             if entry.synonyms.is_empty() {
                 let source = if entry.config_source == TOPIC { TOPIC } else { UNEXPLAINED };
-                levels.set(source, entry.name.as_str(), entry.value.as_deref());
+                levels.set(source, entry.name.as_str(), hidden.or(entry.value.as_deref()));
             }
         }
         levels

@@ -122,11 +122,14 @@ pub fn of_groups(changes: &[Change], facts: &Facts) -> Vec<Effect> {
             }
             Change::DeleteGroup(name) => {
                 let Some(group) = facts.idle_groups.get(name) else { continue };
-                let Some(lag) = group.lag.filter(|lag| *lag > 0) else { continue };
-                let text = if group.is_queue {
-                    format!("queue {name} will lose its position, with {}", counted(lag, "unfinished record"))
-                } else {
-                    format!("group {name} will lose its position, with {}", counted(lag, "unread record"))
+                let (kind, record) =
+                    if group.is_queue { ("queue", "unfinished record") } else { ("group", "unread record") };
+                let text = match (group.lag, group.offsets.len() as i64) {
+                    (Some(lag @ 1..), _) => {
+                        format!("{kind} {name} will lose its position, with {}", counted(lag, record))
+                    }
+                    (_, 0) => continue,
+                    (_, count) => format!("{kind} {name} will lose its position in {}", counted(count, "partition")),
                 };
                 effects.push(Effect::new(&[index], text));
             }

@@ -21,7 +21,8 @@ fn cluster() -> Facts {
     let log =
         Log { leader: 1, replicas: 3, in_sync_replicas: 2, offsets: offsets.into_iter().collect(), bytes: Some(1000) };
     let readers = [("billing".to_owned(), [(0, 130)].into())].into();
-    facts.topics.insert("t".to_owned(), Topic { logs: [(0, log)].into(), readers, has_keys: Some(true) });
+    let topic = Topic { logs: [(0, log)].into(), readers, has_keys: Some(true), ..Topic::default() };
+    facts.topics.insert("t".to_owned(), topic);
     facts.configs.topics.insert("t".to_owned(), Levels::default());
     facts.configs.brokers.insert(1, Levels::default());
     let client = |client_id: &str, address: &str| Client {
@@ -113,13 +114,13 @@ fn harmful_configs_are_counted_and_can_be_undone() {
         vltava configs set topic t cleanup.policy=compact
         vltava configs unset topic t retention.ms
 
-        topic t will keep only the last value of each key among all 100 records (1000 B), and will refuse records without a key; not yet read: 70 by group billing
+        topic t will keep only the last value of each key among all 100 records (1000 B), and will both delete and refuse records without a key; not yet read: 70 by group billing
         vltava configs unset topic t cleanup.policy
 
         without tiered storage, topic t will lose 90 of 100 records (about 900 B) at once; not yet read: 60 by group billing
 
         topic t will refuse writes with acks=all in 1 partition with fewer than 5 in-sync replicas; it is written by client "shop" (ann at 10.0.0.7)
-        topic t will refuse writes of more than 5 B, and its records have 10 B on average; it is written by client "shop" (ann at 10.0.0.7)
+        topic t will refuse writes of more than 5 B, and has had writes of 10 B or more; it is written by client "shop" (ann at 10.0.0.7)
         vltava configs unset topic t min.insync.replicas max.message.bytes
 
         with a grace period of 7ms, the backup will lose 4 points at its next cleanup

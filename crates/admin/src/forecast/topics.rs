@@ -10,10 +10,14 @@ use super::{Change, Effect, counted};
 use crate::retention::scale;
 use crate::units::{duration, size};
 
+const MINUTE_MS: i64 = 60_000;
+const WEEK_MS: i64 = 7 * 24 * 60 * MINUTE_MS;
+
 pub fn effects(changes: &[Change], facts: &Facts, after: &Configs) -> Vec<Effect> {
     let mut effects = vec![];
     for (index, change) in changes.iter().enumerate() {
         let texts = match change {
+            Change::CreateTopic { name, configs } => Vec::from_iter(creation(name, configs)),
             Change::DeleteTopic(name) => deletion(name, facts),
             Change::Purge { topic: name, starts } => {
                 let select = |index: i32, _: &Log| Some(0..starts.get(&index).copied().unwrap_or(0));
@@ -38,6 +42,20 @@ pub fn effects(changes: &[Change], facts: &Facts, after: &Configs) -> Vec<Effect
         effects.extend(texts.into_iter().map(|text| Effect::new(&tightened.causes, text)));
     }
     effects
+}
+
+fn creation(name: &str, configs: &[(String, String)]) -> Option<String> {
+    let value = |key: &str| configs.iter().rfind(|(name, _)| name == key).map(|(_, value)| value.trim());
+    if value("cleanup.policy").is_some_and(|policy| !policy.contains("delete")) {
+        return None;
+    }
+    odd_retention(name, value("retention.ms")?.parse().ok()?)
+}
+
+/// An intended retention is a whole number of minutes. A number that was meant as days or seconds rarely is.
+fn odd_retention(name: &str, ms: i64) -> Option<String> {
+    let is_odd = (0..WEEK_MS).contains(&ms) && (ms == 0 || ms % MINUTE_MS != 0);
+    is_odd.then(|| format!("topic {name} will keep records for only {}", duration(ms.unsigned_abs())))
 }
 
 fn deletion(name: &str, facts: &Facts) -> Vec<String> {
@@ -110,6 +128,9 @@ impl Judged<'_> {
             let when = format!("as they expire over the next {}", duration(limit.horizon_ms.unsigned_abs()));
             losses.push(loss(self.name, &soon, &when));
         }
+        if losses.is_empty() {
+            return Vec::from_iter(odd_retention(self.name, limit.retention_ms));
+        }
         let retention = duration(limit.retention_ms.unsigned_abs());
         losses.into_iter().map(|loss| format!("with a retention of {retention}, {loss}")).collect()
     }
@@ -144,7 +165,7 @@ impl Judged<'_> {
         let records = Records::all(self.topic)?;
         let which = match lag_ms {
             Some(lag_ms) => format!("once they are {} old", duration(lag_ms.unsigned_abs())),
-            None => "and will refuse records without a key".to_owned(),
+            None => "and will both delete and refuse records without a key".to_owned(),
         };
         let remarks = records.remarks();
         Some(format!("topic {name} will keep only the last value of each key among {records}, {which}{remarks}"))
@@ -178,12 +199,13 @@ impl Judged<'_> {
 
     fn too_large(&self) -> Option<String> {
         let limit = self.any(|rule| rule.max_message_bytes)?;
-        let average = Records::all(self.topic)?.average_bytes().filter(|average| *average > limit)?;
+        let average = Records::all(self.topic)?.average_bytes();
+        let largest = self.topic.largest_batch.max(average).filter(|largest| *largest > limit)?;
         Some(format!(
-            "topic {} will refuse writes of more than {}, and its records have {} on average{}",
+            "topic {} will refuse writes of more than {}, and has had writes of {} or more{}",
             self.name,
             size(limit.unsigned_abs()),
-            size(average.unsigned_abs()),
+            size(largest.unsigned_abs()),
             self.writers()
         ))
     }

@@ -7,7 +7,8 @@ use vltava_client::admin::{ConfigChange, ConfigResourceType, Partition, QuotaEnt
 
 use super::Change;
 use super::facts::Facts;
-use super::levels::{BACKUP_EXCLUDE, NAMES};
+use super::levels::BACKUP_EXCLUDE;
+use crate::apply::HIDDEN;
 use crate::events::printable;
 use crate::health::shell_words;
 
@@ -54,12 +55,12 @@ pub fn commands(change: &Change, facts: &Facts) -> Vec<Command> {
         },
         Change::AddAcl(acl) if !has_acl(acl) => Vec::from_iter(of_acl(acl, true)),
         Change::RemoveAcl(acl) => Vec::from_iter(of_acl(acl, false)),
-        Change::Quota { entity, limits } => of_quota(entity, limits, facts),
+        Change::Quota { entity, limits } if facts.quotas.is_some() => of_quota(entity, limits, facts),
         _ => vec![],
     }
 }
 
-/// Only for the configs that a forecast reads. Records that were only in the object store do not come back.
+/// An old secret is unknown, and records that were only in the object store do not come back.
 fn of_configs(kind: ConfigResourceType, name: &str, changes: &[ConfigChange], facts: &Facts) -> Vec<Command> {
     let Some(old) = facts.configs.own(kind, name) else { return vec![] };
     let entity = match kind {
@@ -67,7 +68,8 @@ fn of_configs(kind: ConfigResourceType, name: &str, changes: &[ConfigChange], fa
         _ if name.is_empty() => ["broker", "default"],
         _ => ["broker", name],
     };
-    let known = changes.iter().filter(|it| NAMES.contains(it.name.as_str()) && it.name != "remote.storage.enable");
+    let is_secret = |name: &str| old.get(name).is_some_and(|value| value == HIDDEN);
+    let known = changes.iter().filter(|it| !is_secret(&it.name) && it.name != "remote.storage.enable");
     let changed = known.filter(|change| old.get(&change.name) != change.value.as_ref());
     let values = changed.map(|change| (change.name.clone(), old.get(&change.name).cloned()));
     restoring(["configs set", "configs unset"], &entity.map(str::to_owned), &[], values)
@@ -121,6 +123,7 @@ fn of_acl(acl: &AclBinding, was_added: bool) -> Option<Command> {
     let mut options = vec![match acl.resource_type {
         ResourceType::Topic => format!("--topic={}", acl.resource_name),
         ResourceType::Group => format!("--group={}", acl.resource_name),
+        ResourceType::TransactionalId => format!("--transactional-id={}", acl.resource_name),
         ResourceType::Cluster => "--cluster".to_owned(),
         _ => return None,
     }];

@@ -32,7 +32,7 @@ pub struct Arguments {
     #[arg(short, long = "file", required = true, value_name = "FILE")]
     files: Vec<String>,
     /// Only show and validate the plan. The exit code is 3 if the cluster differs, and 1 if the files cannot be applied.
-    #[arg(long, conflicts_with = "yes")]
+    #[arg(long, visible_alias = "dry-run", conflicts_with = "yes")]
     check: bool,
     /// Do not ask before the changes.
     #[arg(short, long)]
@@ -88,6 +88,9 @@ pub async fn run(arguments: &Arguments, console: &mut Console<'_>) -> anyhow::Re
     } else if arguments.check {
         let checked = apply::check(&mut admin, registry.as_ref(), desired, &state, arguments.prune).await?;
         ensure!(checked.refusals.is_empty(), checked.refusals.join("\n"));
+        if let Some(lockout) = forecast.effects.iter().find(|effect| effect.locks_out_caller) {
+            bail!("cannot apply the files: {}, so you could not undo it", lockout.text);
+        }
         if checked.is_partial {
             console.complain("warning: the steps that you may not take were not validated")?;
         }
@@ -153,6 +156,7 @@ fn files_in(directory: &str, console: &mut Console<'_>) -> anyhow::Result<Vec<St
     let mut entries = entries.with_context(|| format!("cannot read {directory}"))?;
     // Editors and Kubernetes' volumes keep copies under hidden names.
     entries.retain(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."));
+    entries.retain(|entry| entry.path().file_stem().is_none_or(|stem| stem != "kustomization"));
     entries.sort_by_key(DirEntry::file_name);
     let mut files = vec![];
     for path in entries.iter().map(DirEntry::path) {

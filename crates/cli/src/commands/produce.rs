@@ -209,6 +209,9 @@ pub async fn run(mut arguments: Produce, console: &mut Console<'_>) -> Outcome {
         console.complain(format_args!("vltava: {error:#}"))?;
     }
     sent.and(acknowledged).map_err(|error| anyhow::anyhow!("{error:#}{explanation}"))?;
+    if let Some(note) = target.as_ref().and_then(Target::note) {
+        console.complain(format_args!("note: {note}"))?;
+    }
     if has_new_timestamps.load(Ordering::Relaxed) {
         console
             .complain("warning: the broker replaced the timestamps, because message.timestamp.type is LogAppendTime")?;

@@ -24,12 +24,16 @@ pub struct Arguments {
     /// Do it, instead of showing what would be done.
     #[arg(long)]
     execute: bool,
+    /// Only show what would be done. This is the default.
+    #[arg(long, conflicts_with = "execute")]
+    dry_run: bool,
     #[command(flatten)]
     common: Common,
 }
 
 pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
-    let Arguments { topic, before, partition, execute, common } = arguments;
+    let Arguments { topic, before, partition, execute, dry_run, common } = arguments;
+    let execute = execute && !dry_run;
     let failed = || format!("cannot purge {topic}");
     let mut admin = common.admin(console).await?;
     let Plan { topic_id, partitions } =

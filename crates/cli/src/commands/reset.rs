@@ -30,6 +30,9 @@ pub struct ResetOptions {
     /// Do it, instead of showing what would be done.
     #[arg(long)]
     execute: bool,
+    /// Only show what would be done. This is the default.
+    #[arg(long, conflicts_with = "execute")]
+    dry_run: bool,
 }
 
 impl ResetOptions {
@@ -44,8 +47,9 @@ impl ResetOptions {
         let kind = reset::kind_of(admin, group).await?;
         let plan = reset::plan_chosen(admin, group, kind, &self.topics, &self.partitions, target, console).await?;
         let change = Change::Reset { group: group.to_owned(), plan: plan.clone() };
-        changing::announce(&[change], self.execute, admin, common, console).await?;
-        match self.execute {
+        let execute = self.execute && !self.dry_run;
+        changing::announce(&[change], execute, admin, common, console).await?;
+        match execute {
             true => reset::apply(admin, group, kind, &reset::new_offsets(&plan)).await?,
             false => console.complain("nothing is changed without --execute")?,
         }

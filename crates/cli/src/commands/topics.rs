@@ -16,7 +16,7 @@ use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
 use vltava_types::ErrorCode;
 
 use super::report::{Format, Report};
-use super::{Changing, Common, Listing, Outcome, config, moves, registry};
+use super::{Changing, Common, Listing, Outcome, changing, config, moves, registry};
 use crate::console::Console;
 use crate::failures::{Failures, cannot};
 use crate::lookup::{find_topics, topic_name};
@@ -190,7 +190,11 @@ async fn create(arguments: Create, console: &mut Console<'_>) -> Outcome {
                 .await;
         restart_if_answered(&mut admin, &outcome);
         match outcome {
-            Ok(()) => console.complain(format_args!("created {name}"))?,
+            Ok(()) => {
+                let change = Change::CreateTopic { name: name.clone(), configs: arguments.configs.clone() };
+                changing::announce(&[change], true, &mut admin, &arguments.common, console).await?;
+                console.complain(format_args!("created {name}"))?;
+            }
             Err(AdminError::Api(error)) if arguments.if_not_exists && error.code == ErrorCode::TopicAlreadyExists => {
                 console.complain(format_args!("{name} already exists"))?;
             }

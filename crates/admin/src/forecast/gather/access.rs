@@ -35,7 +35,11 @@ pub async fn ask(round: &Round<'_>, changes: &[Change], facts: &Facts) -> Access
             Change::Configs { .. } => {
                 touches(change, &CONNECTION_KEYS) || touches(change, &["min.insync.replicas", "max.message.bytes"])
             }
-            Change::Purge { .. } | Change::Partitions { .. } | Change::Reset { .. } | Change::DeleteGroup(_) => false,
+            Change::CreateTopic { .. }
+            | Change::Purge { .. }
+            | Change::Partitions { .. }
+            | Change::Reset { .. }
+            | Change::DeleteGroup(_) => false,
             _ => true,
         };
         if let Change::AddAcl(acl) | Change::RemoveAcl(acl) = change {

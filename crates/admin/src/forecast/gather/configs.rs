@@ -1,6 +1,6 @@
-//! Reads the few configs that a forecast judges.
+//! Reads the few configs that a forecast judges, and those that change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
 use vltava_acl::Operation;
@@ -10,7 +10,7 @@ use vltava_protocol::make;
 use vltava_protocol::messages::DescribeConfigsRequest;
 use vltava_protocol::messages::describe_configs_request::DescribeConfigsResource;
 
-use super::{Found, Round, needs_facts};
+use super::{Found, Round};
 use crate::forecast::facts::Facts;
 use crate::forecast::levels::NAMES;
 use crate::forecast::{Change, Levels};
@@ -19,18 +19,25 @@ const DESCRIBE_CONFIGS_VERSION: i16 = 4;
 const TOPICS_PER_REQUEST: usize = 200;
 
 pub async fn read(round: &Round<'_>, changes: &[Change], facts: &mut Facts) {
-    let has_configs = changes.iter().any(|change| matches!(change, Change::Configs { .. }) && needs_facts(change));
+    let (mut keys, mut has_configs) = (NAMES.clone(), false);
+    for change in changes {
+        if let Change::Configs { changes, .. } = change {
+            keys.extend(changes.iter().map(|change| change.name.as_str()));
+            has_configs = true;
+        }
+    }
+    let keys = &keys;
     let brokers = if has_configs && round.may(Operation::DescribeConfigs) { facts.brokers.clone() } else { vec![] };
     let mut of_brokers = vec![];
     for id in brokers {
         of_brokers.push(async move {
-            (id, describe(round, Some(id), ConfigResourceType::Broker, vec![id.to_string()]).await)
+            (id, describe(round, Some(id), ConfigResourceType::Broker, vec![id.to_string()], keys).await)
         });
     }
     let is_purge = changes.iter().all(|change| matches!(change, Change::Purge { .. }));
     let topics = if is_purge { vec![] } else { facts.topics.keys().cloned().collect() };
     let (of_brokers, (of_topics, gap)) =
-        tokio::join!(join_all(of_brokers), describe(round, None, ConfigResourceType::Topic, topics));
+        tokio::join!(join_all(of_brokers), describe(round, None, ConfigResourceType::Topic, topics, keys));
     facts.configs.topics = of_topics;
     facts.note(gap);
     for (id, (levels, gap)) in of_brokers {
@@ -45,11 +52,12 @@ async fn describe(
     broker: Option<i32>,
     kind: ConfigResourceType,
     names: Vec<String>,
+    keys: &BTreeSet<&str>,
 ) -> (BTreeMap<String, Levels>, Found<()>) {
     let what = broker.map_or("the configs of topics".to_owned(), |id| format!("the configs of broker {id}"));
     let (mut admin, mut found, mut outcome) = (round.admin.fork(), BTreeMap::new(), Ok(()));
     for names in names.chunks(TOPICS_PER_REQUEST) {
-        let request = request(kind, names);
+        let request = request(kind, names, keys);
         let response = match broker {
             Some(id) => round.within(&what, admin.client().call_broker(id, DESCRIBE_CONFIGS_VERSION, &request)).await,
             None => round.within(&what, admin.client().call_any(DESCRIBE_CONFIGS_VERSION, &request)).await,
@@ -68,12 +76,12 @@ async fn describe(
     (found, outcome)
 }
 
-fn request(kind: ConfigResourceType, names: &[String]) -> DescribeConfigsRequest {
+fn request(kind: ConfigResourceType, names: &[String], keys: &BTreeSet<&str>) -> DescribeConfigsRequest {
     let resources = names.iter().map(|name| {
         make!(DescribeConfigsResource {
             resource_type: kind as i8,
             resource_name: name.as_str().into(),
-            configuration_keys: Some(NAMES.iter().map(|key| (*key).into()).collect()),
+            configuration_keys: Some(keys.iter().map(|key| (*key).into()).collect()),
         })
     });
     make!(DescribeConfigsRequest { resources: resources.collect(), include_synonyms: true })

@@ -1,11 +1,11 @@
-//! Reads the offsets and sizes of logs, what the object store has, and whether records have keys.
+//! Reads the offsets and sizes of logs, what the object store has, and a sample of records.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use futures::future::join_all;
 use vltava_acl::Operation;
-use vltava_client::admin::{EARLIEST, LATEST, Partition};
+use vltava_client::admin::{ConfigResourceType, EARLIEST, LATEST, Partition};
 use vltava_protocol::messages::FetchRequest;
 use vltava_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use vltava_protocol::{batch, make};
@@ -13,12 +13,16 @@ use vltava_protocol::{batch, make};
 use super::{Found, Round};
 use crate::forecast::Change;
 use crate::forecast::facts::{Facts, Log};
+use crate::forecast::levels::touches;
 use crate::lag::{FETCH_VERSION, MAX_TRAILING_MARKERS, MAX_UNCOMPRESSED_BYTES, PARTITION_FETCH_BYTES};
 use crate::progress::Offsets;
 use crate::retention::scale;
 use crate::rpc::Channel;
 use crate::tiering::restore::PointList;
 use crate::tiering::{self, Request, Status, TIERED_STORAGE};
+
+/// The offsets and the bytes of the sample in which the largest batch is looked for.
+const SIZE_SAMPLE: (i64, i32) = (1000, 4 << 20);
 
 /// What one leader has said.
 #[derive(Default)]
@@ -132,26 +136,38 @@ fn log_of<'a>(facts: &'a mut Facts, topic: &str, index: i32) -> Option<&'a mut L
     facts.topics.get_mut(topic)?.logs.get_mut(&index)
 }
 
-/// Fetches the newest records of the longest partition of each topic that grows.
-pub async fn sample_keys(round: &Round<'_>, changes: &[Change], facts: &mut Facts) {
+/// Fetches the newest records of the longest partition of each topic that grows, or gets its own `max.message.bytes`.
+pub async fn sample(round: &Round<'_>, changes: &[Change], facts: &mut Facts) {
     let mut admin = round.admin.fork();
     for change in changes {
-        let Change::Partitions { topic: name, .. } = change else { continue };
-        let Some(topic) = facts.topics.get_mut(name) else { continue };
+        let (name, (offsets, max_bytes)) = match change {
+            Change::Partitions { topic, .. } => (topic, (MAX_TRAILING_MARKERS, PARTITION_FETCH_BYTES)),
+            Change::Configs { kind: ConfigResourceType::Topic, name, .. }
+                if touches(change, &["max.message.bytes"]) =>
+            {
+                (name, SIZE_SAMPLE)
+            }
+            _ => continue,
+        };
+        let Some(topic) = facts.topics.get_mut(name).filter(|topic| topic.is_readable) else { continue };
         let ranges = topic.logs.iter().filter_map(|(index, log)| Some((*index, log.leader, log.range()?)));
         let longest = ranges.filter(|(.., range)| !range.is_empty()).max_by_key(|(.., range)| range.end - range.start);
         let Some((partition, leader, range)) = longest else { continue };
-        let fetch_offset = range.start.max(range.end - MAX_TRAILING_MARKERS);
-        let wanted = make!(FetchPartition { partition, fetch_offset, partition_max_bytes: PARTITION_FETCH_BYTES });
+        let fetch_offset = range.start.max(range.end - offsets);
+        let wanted = make!(FetchPartition { partition, fetch_offset, partition_max_bytes: max_bytes });
         let topics = vec![make!(FetchTopic { topic: name.as_str().into(), partitions: vec![wanted] })];
-        let request =
-            make!(FetchRequest { replica_id: -1, max_bytes: PARTITION_FETCH_BYTES, session_epoch: -1, topics });
+        let request = make!(FetchRequest { replica_id: -1, max_bytes, session_epoch: -1, topics });
         let Ok(response) = round.within("records", admin.client().call_broker(leader, FETCH_VERSION, &request)).await
         else {
             continue;
         };
         let mut partitions = response.responses.into_iter().flat_map(|topic| topic.partitions);
-        topic.has_keys = partitions.next().and_then(|data| has_keys(&data.records?));
+        let Some(bytes) = partitions.next().and_then(|data| data.records) else { continue };
+        if matches!(change, Change::Partitions { .. }) {
+            topic.has_keys = has_keys(&bytes);
+        } else {
+            topic.largest_batch = batch::batches(&bytes).map_while(Result::ok).map(|it| it.bytes.len() as i64).max();
+        }
     }
 }
 

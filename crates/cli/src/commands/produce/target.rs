@@ -29,6 +29,10 @@ pub struct Target<'a> {
     producer_config: ProducerConfig,
     /// The replay creates the topic, and has not placed a record by its key. So more partitions move no key.
     may_grow: bool,
+    /// The replay creates the topic.
+    is_new: bool,
+    /// A record with a key has named its partition.
+    has_placed_keys: bool,
     /// Zero until the first record, which creates a missing topic.
     partitions: i32,
     limits: Limits,
@@ -66,11 +70,31 @@ impl<'a> Target<'a> {
         if is_new {
             config.metadata_max_age = METADATA_AGE;
         }
-        Ok(Self { arguments, watchdog, producer_config: config.clone(), may_grow: is_new, partitions: 0, limits })
+        Ok(Self {
+            arguments,
+            watchdog,
+            producer_config: config.clone(),
+            may_grow: is_new,
+            is_new,
+            has_placed_keys: false,
+            partitions: 0,
+            limits,
+        })
     }
 
     pub const fn may_grow(&self) -> bool {
         self.may_grow
+    }
+
+    /// The records do not show whether their source has further, empty partitions.
+    pub fn note(&self) -> Option<String> {
+        let (topic, count) = (&self.arguments.topic, self.partitions);
+        (self.is_new && self.has_placed_keys).then(|| {
+            format!(
+                "created {topic} with {count} partition(s). Keys keep their partition in later writes only if the \
+                 source has {count} too; if it has more, use `vltava topics grow` first"
+            )
+        })
     }
 
     /// Fails if the topic would reject the record.
@@ -79,6 +103,7 @@ impl<'a> Target<'a> {
         if record.partition.is_none() && record.key.is_some() {
             self.may_grow = false;
         }
+        self.has_placed_keys |= record.partition.is_some() && record.key.is_some();
         self.limits.check_size(record, &self.producer_config)?;
         self.limits.check_timestamp(record.timestamp, clock::now())?;
         ensure!(
