@@ -2,10 +2,11 @@
 
 import { get, post } from "./api.js";
 import { h } from "./dom.js";
+import { forecastDialog } from "./forecast.js";
 import { bytes, count } from "./format.js";
 import { by, pageQuery, table } from "./tables.js";
 import {
-  badge, changeButton, checkbox, dialog, field, heading, href, live, pairs, remember, toast, topicLink,
+  badge, changeButton, checkbox, field, heading, href, live, pairs, remember, toast, topicLink,
 } from "./widgets.js";
 
 const LAG_MS = 4000;
@@ -65,9 +66,11 @@ function largest(groups) {
 
 function createTopic() {
   const number = (name, max) => h("input", { name, type: "number", min: 1, max, placeholder: "Cluster default" });
-  dialog({
+  const configs = (values) => Object.fromEntries(pairs(values.configs));
+  forecastDialog({
     title: "Create topic",
     action: "Create",
+    change: (values) => ({ change: "create_topic", name: values.name.trim(), configs: configs(values) }),
     content: [
       field("Name", h("input", { name: "name", required: true })),
       h("div.columns", field("Partitions", number("partitions", 2 ** 31 - 1)),
@@ -81,7 +84,7 @@ function createTopic() {
         name,
         partitions: values.partitions ? Number(values.partitions) : null,
         replication_factor: values.replicas ? Number(values.replicas) : null,
-        configs: Object.fromEntries(pairs(values.configs)),
+        configs: configs(values),
       });
       toast(`Created ${name}.`);
       location.hash = href("topic", { name });

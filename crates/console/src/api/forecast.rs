@@ -1,5 +1,7 @@
 //! What a change would do. The pages ask before they send the change to its own route.
 
+use std::collections::BTreeMap;
+
 use axum::Json;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -28,6 +30,10 @@ pub enum Wanted {
         id: Option<i32>,
         config: String,
         value: Option<String>,
+    },
+    CreateTopic {
+        name: String,
+        configs: BTreeMap<String, String>,
     },
     DeleteTopic {
         name: String,
@@ -79,6 +85,9 @@ impl TryFrom<Wanted> for Change {
                 let name = id.map(|id| id.to_string()).unwrap_or_default();
                 let changes = vec![configs::change(config, value.as_deref())?];
                 Self::Configs { kind: ConfigResourceType::Broker, name, changes }
+            }
+            Wanted::CreateTopic { name, configs } => {
+                Self::CreateTopic { name, configs: configs::without_units(configs)? }
             }
             Wanted::DeleteTopic { name } => Self::DeleteTopic(name),
             Wanted::Partitions { name, count } => Self::Partitions { topic: name, count },
