@@ -238,8 +238,12 @@ impl<'a> AccessContext<'a> {
 
     /// The value of a `cluster_authorized_operations` field, which itself needs Describe on the cluster.
     pub fn cluster_authorized_operations(&self) -> i32 {
-        let allowed = self.authorize(Operation::Describe, Resource::CLUSTER);
-        allowed.map_or(0, |()| self.authorized_operations(Resource::CLUSTER))
+        // Tools ask this to avoid denials, so it records none.
+        if self.allows(Operation::Describe, Resource::CLUSTER) {
+            self.authorized_operations(Resource::CLUSTER)
+        } else {
+            0
+        }
     }
 
     /// A filter for the topics that the caller may describe. Each call uses the current ACLs.
