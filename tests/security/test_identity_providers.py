@@ -164,12 +164,13 @@ def test_a_listener_of_strimzi(tmp_path, provider, monkeypatch):
         "listener.name.kafka.oauthbearer.sasl.jaas.config": entry,
         "listener.name.kafka.sasl.oauthbearer.jwks.endpoint.url": f"{provider.url}/keycloak",
         "listener.name.kafka.sasl.oauthbearer.expected.issuer": "https://keycloak.example/",
-        "listener.name.kafka.sasl.oauthbearer.expected.audience": "kafka",
+        "sasl.oauthbearer.expected.audience": "kafka",
     })
     with running(server.cluster):
         role = {"realm_access": {"roles": ["kafka-user"]}}
         for listener, user in [("STRIMZI", "service-account-app"), ("KAFKA", "0b6f")]:
-            for changes, expected in [(role, True), ({}, False), (role | {"iss": "https://other.example/"}, False)]:
+            for changes, expected in [(role, True), ({}, False), (role | {"iss": "https://other.example/"}, False),
+                                      (role | {"aud": "other"}, False)]:
                 assert server.accepts("OAUTHBEARER", "", provider.token("keycloak", **changes), listener) == expected
             server.await_log("logged in", listener, f"User:{user}")
         server.await_log("have no effect", "oauth.username.claim")

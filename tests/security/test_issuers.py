@@ -58,6 +58,8 @@ def refusal(node: Broker, presented: Identity) -> str:
 @pytest.mark.parametrize(("subject", "listed"), [
     (SPIRE, KAFKA_ID), pytest.param(SPIRE, "", marks=pytest.mark.long),
     pytest.param("/O=Example", KAFKA_ID, marks=pytest.mark.long),
+    pytest.param("/O=Example", KAFKA_ID.removeprefix("URI:"), marks=pytest.mark.long),
+    pytest.param("/O=Example", KAFKA_ID.replace("URI:", "User:"), marks=pytest.mark.long),
 ])
 def test_only_the_nodes_spiffe_id_is_admitted(tmp_path, authority, subject, listed):
     def issue(name, subject, names):

@@ -232,7 +232,7 @@ impl Nodes {
     #[must_use]
     pub fn new(listed: BTreeSet<String>, own_login: Option<ClientConfig>, find_scram_user: FindScramUser) -> Self {
         Self {
-            listed,
+            listed: unnamed::with_spiffe_ids(listed),
             own_scram_credential: own_login.as_ref().and_then(ClientConfig::scram_credential),
             own_login,
             own_sasl_principal: OnceCell::new(),

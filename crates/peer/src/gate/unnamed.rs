@@ -58,6 +58,14 @@ impl NodeNames<'_> {
     }
 }
 
+/// Adds each SPIFFE id that is listed bare or as a user, in the form that certificates' names have.
+pub(super) fn with_spiffe_ids(mut listed: BTreeSet<String>) -> BTreeSet<String> {
+    let as_uri = |name: &String| format!("URI:{}", name.strip_prefix("User:").unwrap_or(name));
+    let ids = Vec::from_iter(listed.iter().map(as_uri).filter(|name| name.starts_with(SPIFFE_ID)));
+    listed.extend(ids);
+    listed
+}
+
 /// `SERVICE.NAMESPACE.svc…`, for the name of a pod of that headless Service in Kubernetes, or a wildcard for them.
 /// Only the default cluster domain counts, because another cannot be told from a company's `svc.example.com`.
 fn service_of(name: &str) -> Option<&str> {
@@ -119,6 +127,8 @@ mod tests {
         let (kafka, shop) = ("URI:spiffe://example/kafka", "URI:spiffe://example/shop");
         for (own, listed, subject, peer, expected) in [
             (kafka, kafka, "O=Example", shop, true),
+            (kafka, "spiffe://example/kafka", "O=Example", shop, true),
+            (kafka, "User:spiffe://example/kafka", "O=Example", shop, true),
             (kafka, kafka, "O=Example", "DNS:shop", true),
             ("DNS:vm1", kafka, "O=Example", shop, true),
             (kafka, "", SPIRE_SUBJECT, shop, true),
@@ -127,7 +137,7 @@ mod tests {
             (kafka, "URI:spiffe://example/kafka User:CN=old", "CN=old", "DNS:vm2", false),
             ("DNS:vm1", kafka, "CN=kafka", "DNS:vm2", false),
         ] {
-            let names = NodeNames { own: &set(own), listed: &set(listed), hosts: &[] };
+            let names = NodeNames { own: &set(own), listed: &with_spiffe_ids(set(listed)), hosts: &[] };
             let is_decided = names.is_decided_by_spiffe_id(subject, &set(peer), &format!("User:{subject}"));
             assert_eq!(is_decided, expected, "{own}, {listed}, {subject}, {peer}");
         }

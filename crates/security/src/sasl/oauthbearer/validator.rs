@@ -105,9 +105,7 @@ impl Validator {
             "oauthbearer.secured.OAuthBearerValidatorCallbackHandler",
         ];
         check_handler_class(settings, &handlers)?;
-        let name = settings.text(ISSUER);
-        let audiences: Vec<_> =
-            settings::items(&settings.text(AUDIENCE).unwrap_or_default()).map(str::to_owned).collect();
+        let (name, audiences) = (settings.text(ISSUER), expected_audiences(settings));
         for (setting, is_set, claim) in
             [(ISSUER, name.is_some(), "issuer"), (AUDIENCE, !audiences.is_empty(), "audience")]
         {
@@ -140,6 +138,9 @@ impl Validator {
     fn of_strimzi(settings: &Settings<'_>, jaas: Option<&JaasContext>) -> Result<Self, ConfigError> {
         let options = strimzi::Options::new(jaas);
         let restrictions = options.restrictions(true)?;
+        if let Some(expected) = settings.get(ISSUER) {
+            restrictions.check_expected_issuer(&expected)?;
+        }
         let missing = || ConfigError::new(strimzi::JWKS_URI, "Strimzi's handler needs the issuer's keys from this URL");
         let url = options.get(strimzi::JWKS_URI).ok_or_else(missing)?;
         let endpoint = Endpoint::with_tls_options(&url, settings, &|name| options.raw(&format!("oauth.{name}")))?;
@@ -148,12 +149,14 @@ impl Validator {
         keys.max_age = Some(options.seconds(KEY_EXPIRY)?.unwrap_or(Duration::from_mins(6)));
         let user_name = UserName::Strimzi(options.name_claims()?);
         options.warn_of_unused(true);
-        for unused in [JWKS_URL, ISSUER, AUDIENCE].into_iter().filter_map(|name| settings.get(name)) {
+        if let Some(unused) = settings.get(JWKS_URL) {
             warn!("{} has no effect on a listener with Strimzi's handler, as in Kafka", unused.name);
         }
+        // Strimzi ignores these two, but an operator who has set them relies on them.
+        let (name, audiences) = (settings.text(ISSUER), expected_audiences(settings));
         ring_provider::install();
         Ok(Self {
-            trust: Trust::Issuer(Box::new(Issuer { name: None, audiences: Vec::new(), keys })),
+            trust: Trust::Issuer(Box::new(Issuer { name, audiences, keys })),
             restrictions,
             user_name,
             clock_skew_ms: clock_skew_ms(settings)?,
@@ -265,6 +268,10 @@ impl Issuer {
         }
         Err(reason.to_owned())
     }
+}
+
+fn expected_audiences(settings: &Settings<'_>) -> Vec<String> {
+    settings::items(&settings.text(AUDIENCE).unwrap_or_default()).map(str::to_owned).collect()
 }
 
 fn clock_skew_ms(settings: &Settings<'_>) -> Result<i64, ConfigError> {
