@@ -152,6 +152,8 @@ def test_three_empty_hosts_become_a_cluster_and_go_through_the_later_tasks(site)
     recover_the_password(site)
     assert site.process_ids() == process_ids, "no task so far needs a restart"
     back_up(site)
+    remove_a_host(site)
+    replace_the_lost_directory(site)
     assert [heading for heading, blocks in site.untyped.items() if blocks] == [HAND_MADE]
 
 
@@ -268,6 +270,28 @@ def recover_the_password(site):
     wait_for("the lockout", lambda: not site.succeeds("vltava users list"))
     site.type("Recover a lost password")
     wait_for("the new password", lambda: site.succeeds("vltava users list"))
+
+
+def remove_a_host(site):
+    site.laptop.run("vltava brokers drain 4 --timeout 120")
+    site.hosts[4].run("systemctl stop vltava", as_root=True)
+    site.running.remove(4)
+    site.type("Remove a host")
+    assert site.laptop.run("ls vltava-setup/hosts").split() == [NAMES[node] for node in site.running]
+
+
+def replace_the_lost_directory(site):
+    before = sorted(site.values("orders"))
+    site.laptop.run("mv vltava-setup lost")
+    site.laptop.run("vltava init a.example.com=zone-a b.example.com=zone-b c.example.com=zone-c")
+    site.laptop.run("grep remote lost/common.properties >> vltava-setup/common.properties; vltava init")
+    said = site.laptop.run("sh send.sh 2>&1", code=1)
+    assert said.count("another cluster") == 3 and "Failed: a.example.com b.example.com c.example.com" in said
+    site.type("Replace a lost `vltava-setup`")
+    site.wait_ready(1, 2, 3)
+    site.laptop.run(*blocks_by_heading((PAGES / "production-tasks.md").read_text())["Recover a lost password"])
+    wait_for("the new password", lambda: site.succeeds("vltava users list"))
+    assert sorted(site.values("orders")) == before
 
 
 def back_up(site):

@@ -127,6 +127,105 @@ def test_mistakes_change_nothing(setup, tmp_path):
         (tmp_path / "lost").rename(setup / lost)
 
 
+def test_a_removed_host_stays_removed_and_keeps_its_id(setup):
+    setup.init(*HOSTS, "d=zone-a")
+    assert "is a voter" in setup.refused("--remove", "a.example.com")
+    assert {name.rpartition("/")[0] or name for name in setup.init("--remove", "d")} == {"cluster.json", "hosts/d"}
+    assert setup.init() == set() and not (setup / "hosts/d").exists()
+    assert "no host d" in setup.refused("--remove", "d")
+    setup.init("e=zone-a")
+    assert "(node 5 in zone-a)" in setup.said
+
+
+def test_a_cluster_that_grew_from_one_host_is_warned_until_it_is_redundant(setup):
+    for host in HOSTS:
+        setup.init(host)
+    setup.init()
+    assert "loss of one voter" in setup.said and "one replica" in setup.said
+    (setup / "cluster.json").write_text((setup / "cluster.json").read_text().replace("false", "true"))
+    with (setup / "common.properties").open("a") as common:
+        common.write("default.replication.factor=3\n")
+    setup.init()
+    assert "warning" not in setup.said
+
+
+def test_due_certificates_are_named_and_only_the_named_are_renewed(setup):
+    setup.init(*HOSTS, "--client", "billing")
+    assert setup.init("--client", "billing", "--renew", "--days", "10") == {"clients/billing/client.pem"}
+    assert setup.init(HOSTS[0], "--renew") == {f"{FIRST}/node.pem"}
+    assert re.findall(r"certificate of (\S+) expires", setup.said) == ["billing"]
+
+
+def test_lost_settings_and_an_empty_password_are_reported(setup):
+    setup.init(*HOSTS)
+    assert "profile create" in setup.said and "warning" not in setup.said
+    (setup / "common.properties").unlink()
+    (setup / "admin.password").write_text("\n")
+    setup.init()
+    for text in ("common.properties was missing", "admin.password had no password", "profile set"):
+        assert text in setup.said
+
+
+@pytest.mark.parametrize("successor", ["generated", "team"])
+def test_an_expired_authority_is_replaced(setup, tmp_path, successor):
+    old = Authority(tmp_path / "old")
+    setup.init(*HOSTS, "--authority", old.certificate, "--authority-key", old.key)
+    openssl("x509", "-in", old.certificate, "-signkey", old.key, "-days", "-1", "-out", setup / "authorities/1.pem")
+    for store in setup.root.glob("hosts/*/node.pem"):
+        shutil.copy(setup / "authorities/1.pem", store)
+    assert "--replace-authority trust" in setup.refused("--authority-key", old.key)
+    assert "with --authority," in setup.refused("--replace-authority", "trust", "--authority-key", old.key)
+    assert "issues no certificates" in setup.refused("--replace-authority", "trust", "--client", "shop")
+    team = intermediate(tmp_path / "team", EC) if successor == "team" else ()
+    for step in ("trust", "issue", "retire"):
+        setup.init("--replace-authority", step, *team)
+    assert setup.verify(f"{FIRST}/node.pem")
+
+
+def install(files, host, *options):
+    """Runs a host's script below the directory `host`, without root. Returns the refusal, if any."""
+    script = (files / "install").read_text().replace("$(id -u)", "0")
+    script = re.sub(r'-g "\$4"|-o vltava -g vltava|id vltava .*', "", script)
+    script = re.sub(r"/(etc|var|usr)/", rf"{host}/\1/", script)
+    before = Setup(host).files()
+    done = subprocess.run(["sh", "-c", script, files / "install", *options], capture_output=True, text=True, timeout=60)
+    assert (done.returncode, Setup(host).files()) == (1, before) if done.stderr else done.returncode == 0, done.stderr
+    return done.stderr
+
+
+def test_install_refuses_the_files_of_another_setup_or_node(setup, tmp_path):
+    other, host, team = Setup(tmp_path / "other"), tmp_path / "host", intermediate(tmp_path / "team", EC)
+    settings = host / "etc/vltava/server.properties"
+    for each in (setup, other):
+        each.init(*HOSTS, *team)
+    assert not install(setup / FIRST, host)
+    settings.write_text("# Edited\n")
+    assert not install(setup / FIRST, host) and settings.read_text() == "# Edited\n"
+    for options in ((), ("--one-step",)):
+        assert "another cluster" in install(other / FIRST, host, *options)
+    assert "for node 2" in install(other / "hosts/b.example.com", host, "--force")
+    assert not install(other / FIRST, host, "--force")
+    assert settings.read_text() == (other / FIRST / "server.properties").read_text()
+    assert "another cluster" in install(setup / FIRST, host)
+
+
+@pytest.mark.parametrize(("installed", "rounds"), [((), 3), (("trust",), 2)])
+def test_install_refuses_to_skip_a_step_and_catches_up_in_safe_rounds(setup, tmp_path, installed, rounds):
+    host, etc = tmp_path / "host", tmp_path / "host/etc/vltava"
+    setup.init(*HOSTS)
+    assert not install(setup / FIRST, host)
+    for step in ("trust", "issue", "retire"):
+        setup.init("--replace-authority", step)
+        assert step not in installed or not install(setup / FIRST, host)
+    assert "--one-step" in install(setup / FIRST, host)
+    for number in range(rounds):
+        old = shutil.copytree(etc, tmp_path / str(number))
+        assert not install(setup / FIRST, host, "--one-step")
+        assert setup.verify(old / "node.pem", trusted=etc / "ca.pem")
+        assert setup.verify(etc / "node.pem", trusted=old / "ca.pem")
+    assert all((etc / name).read_text() == (setup / FIRST / name).read_text() for name in ("ca.pem", "node.pem"))
+
+
 def test_the_next_run_completes_one_that_stopped_at_any_file(setup, tmp_path):
     for number, name in enumerate(sorted(setup.init(HOSTS[0]))):
         stopped = Setup(tmp_path / str(number))

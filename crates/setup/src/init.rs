@@ -13,7 +13,7 @@ mod report;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use vltava_host::{clock, random};
 use vltava_security::tls::{AuthorityChain, CertificateAuthority};
 
@@ -21,7 +21,7 @@ use crate::files::{self, PRIVATE};
 use crate::password::{self, ADMIN_FILE};
 use crate::settings::NODE_NAME;
 pub use arguments::InitArguments;
-use directory::{ADMIN_SETTINGS, Authorities, Authority, CLUSTER, COMMON_SETTINGS, TRUST_STORE};
+use directory::{ADMIN_SETTINGS, Authorities, Authority, CLUSTER, COMMON_SETTINGS, ORIGIN, TRUST_STORE};
 use plan::{Given, Holder, Plan, Refusal, Request};
 use report::Report;
 
@@ -44,20 +44,30 @@ pub fn run(arguments: &InitArguments) -> anyhow::Result<String> {
     if let Some(number) = plan.new_authority {
         authorities.insert(number, new_authority(given, key.as_ref(), &plan)?);
     }
-    let key_stores = issue(&plan, &authorities[&plan.cluster.signing_authority], key.as_ref(), arguments.days)?;
+    let signing = &authorities[&plan.cluster.signing_authority];
+    ensure!(
+        plan.to_issue.is_empty() || existing.cluster.is_none() || now < signing.chain.expires_at(),
+        "the authority has expired; replace it with --replace-authority trust, issue and retire"
+    );
+    let key_stores = issue(&plan, signing, key.as_ref(), arguments.days)?;
 
-    let has_new_password = !root.join(ADMIN_FILE).exists();
+    let has_new_password = files::read_if_present(&root.join(ADMIN_FILE))?.is_none_or(|text| text.trim().is_empty());
     let password = password::of_initial_user(&root.join(ADMIN_FILE))?;
     files::set_mode(&root.join(ADMIN_FILE), PRIVATE)?;
     if let Some(number) = plan.new_authority {
         files::write(&root.join(directory::authority_file(number)), &authorities[&number].text, PRIVATE)?;
     }
+    if let Some(name) = &arguments.remove {
+        files::remove_directory(&root.join(directory::of_holder(&Holder::Host(name.clone()))))?;
+    }
     files::write(&root.join(CLUSTER), serde_json::to_string_pretty(&plan.cluster)? + "\n", PRIVATE)?;
 
     let common_file = root.join(COMMON_SETTINGS);
     let common = files::read_if_present(&common_file)?.unwrap_or_else(|| contents::common(&plan.cluster));
-    files::write(&common_file, &common, PRIVATE)?;
-    let shared = Shared { root: &root, plan: &plan, common, trust_store: trust_store(&plan, &authorities), password };
+    let has_new_common_settings = files::write(&common_file, &common, PRIVATE)?;
+    let origin = format!("{}\n{}", plan.cluster.node_name, signing.chain.root_pem());
+    let trust_store = trust_store(&plan, &authorities);
+    let shared = Shared { root: &root, plan: &plan, common, trust_store, origin, password };
     let has_new_admin_settings = shared.write_for_admin()?;
     let mut changed = BTreeSet::new();
     for holder in &plan.holders {
@@ -72,7 +82,11 @@ pub fn run(arguments: &InitArguments) -> anyhow::Result<String> {
         is_first_run: existing.cluster.is_none(),
         has_new_password,
         has_new_admin_settings,
+        has_new_common_settings,
+        common_settings: &shared.common,
+        removed: arguments.remove.as_deref(),
         changed,
+        expiries: plan.holders.iter().filter_map(|holder| Some((holder, directory::expiry(&root, holder)?))).collect(),
         newest_authority: &authorities[plan.trusted.end()].chain,
         days: arguments.days,
         now,
@@ -93,6 +107,7 @@ fn request(arguments: &InitArguments, given: Option<&AuthorityChain>, authoritie
     Request {
         hosts: arguments.hosts.clone(),
         clients: arguments.client.clone(),
+        remove: arguments.remove.clone(),
         renew: arguments.renew,
         authority,
         step: arguments.replace_authority,
@@ -132,7 +147,7 @@ fn new_authority(given: Option<AuthorityChain>, key: Option<&TeamKey>, plan: &Pl
             }
             Ok(Authority { text: chain.pem(), chain })
         }
-        (None, Some(_)) if plan.new_authority == Some(1) => bail!("--authority-key needs --authority in the first run"),
+        (None, Some(_)) => bail!("name the new authority with --authority, or omit --authority-key to generate one"),
         _ => {
             // Some clients find an issuer by its name alone, and trust two authorities during a replacement.
             let authority = CertificateAuthority::generate(&format!("Vltava authority {:016x}", random::u64()))?;
@@ -180,6 +195,7 @@ struct Shared<'a> {
     plan: &'a Plan,
     common: String,
     trust_store: String,
+    origin: String,
     password: String,
 }
 
@@ -207,6 +223,7 @@ impl Shared<'_> {
         };
         let settings = contents::server(cluster, host, &self.common);
         changed |= files::write(&own.join("server.properties"), settings, PRIVATE)?;
+        changed |= files::write(&own.join(ORIGIN), &self.origin, PRIVATE)?;
         changed |= files::write(&own.join(ADMIN_FILE), &self.password, PRIVATE)?;
         changed |= files::write(&own.join("vltava.service"), contents::UNIT, PRIVATE)?;
         changed |= files::write(&own.join("install"), contents::INSTALL_SCRIPT, SCRIPT)?;

@@ -22,7 +22,10 @@ pub struct InitArguments {
     /// Issue a certificate for a client, whose principal is User:CN=NAME. May be repeated.
     #[arg(long, value_name = "NAME", value_parser = client_name)]
     pub(super) client: Vec<String>,
-    /// Issue new certificates for all hosts and clients.
+    /// Remove a host that is not a voter. Its id is never used again.
+    #[arg(long, value_name = "HOST", value_parser = host_name, conflicts_with = "hosts")]
+    pub(super) remove: Option<String>,
+    /// Issue new certificates for the hosts and clients that this run names, or else for all.
     #[arg(long)]
     pub(super) renew: bool,
     /// The lifetime of the certificates that this run issues.
@@ -50,7 +53,7 @@ pub struct Placement {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Step {
-    /// Create a new authority, or take that of --authority, and trust both.
+    /// Create a new authority, or take that of --authority, and trust both. Issues nothing.
     Trust,
     /// Issue all certificates with the new authority.
     Issue,

@@ -15,6 +15,8 @@ pub const CLUSTER: &str = "cluster.json";
 pub const COMMON_SETTINGS: &str = "common.properties";
 pub const ADMIN_SETTINGS: &str = "admin.properties";
 pub const TRUST_STORE: &str = "ca.pem";
+/// What `install.sh` compares: the nodes' name on one line, and then the root of the host's certificate.
+pub const ORIGIN: &str = "origin";
 
 const AUTHORITIES: &str = "authorities";
 const HOSTS: &str = "hosts";
@@ -45,6 +47,12 @@ pub fn key_store(holder: &Holder) -> PathBuf {
         Holder::Host(_) => "node.pem",
         Holder::Client(_) => "client.pem",
     })
+}
+
+/// `None` if the certificate is missing or unreadable.
+pub fn expiry(root: &Path, holder: &Holder) -> Option<TimestampMs> {
+    let text = files::read(&root.join(key_store(holder))).ok()?;
+    Some(AuthorityChain::from_pem(&text).ok()?.expires_at())
 }
 
 pub fn read(root: &Path, now: TimestampMs) -> anyhow::Result<(Existing, Authorities)> {

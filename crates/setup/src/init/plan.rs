@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::arguments::{Placement, Step};
 
-const VOTERS: usize = 3;
+pub const VOTERS: usize = 3;
 
 /// The content of `cluster.json`.
 ///
@@ -21,6 +21,9 @@ pub struct Cluster {
     /// The common name in every node's certificate.
     pub node_name: String,
     pub hosts: Vec<Host>,
+    /// No later host gets this id or a lower one.
+    #[serde(default)]
+    pub highest_removed_id: u32,
     pub signing_authority: u32,
     pub oldest_trusted_authority: u32,
 }
@@ -54,6 +57,7 @@ pub struct Existing {
 pub struct Request {
     pub hosts: Vec<Placement>,
     pub clients: Vec<String>,
+    pub remove: Option<String>,
     pub renew: bool,
     pub authority: Given,
     pub step: Option<Step>,
@@ -90,6 +94,17 @@ pub enum Refusal {
     ClusterLost,
     #[error("the host {0} is named twice")]
     RepeatedHost(String),
+    #[error(
+        "the list adds {added} and leaves out its host {omitted}; to correct a setup that no node has run on, delete \
+         the directory and start over; to add hosts, name only the new ones"
+    )]
+    ChangedList { added: String, omitted: String },
+    #[error("it has no host {0}")]
+    UnknownHost(String),
+    #[error("{0} is a voter; first change the voters of the running cluster, and then is_voter in cluster.json")]
+    RemovedVoter(String),
+    #[error("--replace-authority trust issues no certificates; ask for them in another run")]
+    IssuedWhileTrusting,
     #[error("it has another authority; to replace that, add --replace-authority trust")]
     OtherAuthority,
     #[error("there is no new authority; begin with --replace-authority trust")]
@@ -113,7 +128,11 @@ pub fn plan(existing: &Existing, request: &Request) -> Result<Plan, Refusal> {
         Some(cluster) => cluster.clone(),
         None => empty_cluster(existing, request)?,
     };
-    place_hosts(&mut cluster.hosts, &request.hosts)?;
+    check_list(&cluster.hosts, &request.hosts)?;
+    place_hosts(&mut cluster, &request.hosts)?;
+    if let Some(name) = &request.remove {
+        remove_host(&mut cluster, name)?;
+    }
 
     let mut newest = existing.newest_authority;
     let adds_authority = newest == 0 || take_step(&mut cluster, existing, request)?;
@@ -123,9 +142,19 @@ pub fn plan(existing: &Existing, request: &Request) -> Result<Plan, Refusal> {
 
     let mut holders: BTreeSet<Holder> = cluster.hosts.iter().map(|host| Holder::Host(host.name.clone())).collect();
     holders.extend(existing.certificates.keys().filter(|holder| matches!(holder, Holder::Client(_))).cloned());
-    holders.extend(request.clients.iter().cloned().map(Holder::Client));
+    let mut named: BTreeSet<Holder> = request.hosts.iter().map(|it| Holder::Host(it.host.clone())).collect();
+    named.extend(request.clients.iter().cloned().map(Holder::Client));
+    holders.extend(named.iter().cloned());
     let is_current = |holder: &Holder| existing.certificates.get(holder) == Some(&Some(cluster.signing_authority));
-    let to_issue: BTreeSet<_> = holders.iter().filter(|holder| request.renew || !is_current(holder)).cloned().collect();
+    let is_renewed = |holder: &Holder| request.renew && (named.is_empty() || named.contains(holder));
+    let mut to_issue: BTreeSet<_> = holders.iter().filter(|it| is_renewed(it) || !is_current(it)).cloned().collect();
+    // The old authority may have expired, or its key may be lost.
+    if request.step == Some(Step::Trust) {
+        if request.renew || named.iter().any(|holder| !existing.certificates.contains_key(holder)) {
+            return Err(Refusal::IssuedWhileTrusting);
+        }
+        to_issue.clear();
+    }
 
     let trusted = cluster.oldest_trusted_authority..=newest;
     Ok(Plan { cluster, new_authority: adds_authority.then_some(newest), trusted, holders, to_issue })
@@ -140,11 +169,42 @@ fn empty_cluster(existing: &Existing, request: &Request) -> Result<Cluster, Refu
         return Err(Refusal::NoCluster);
     }
     let node_name = request.node_name.clone();
-    Ok(Cluster { node_name, hosts: Vec::new(), signing_authority: 1, oldest_trusted_authority: 1 })
+    Ok(Cluster {
+        node_name,
+        hosts: Vec::new(),
+        highest_removed_id: 0,
+        signing_authority: 1,
+        oldest_trusted_authority: 1,
+    })
+}
+
+/// A list with known hosts, in which a new host takes the place of another, is most likely a corrected first run.
+fn check_list(hosts: &[Host], placements: &[Placement]) -> Result<(), Refusal> {
+    let is_known = |placement: &Placement| hosts.iter().any(|host| host.name == placement.host);
+    let added = placements.iter().find(|placement| !is_known(placement));
+    let omitted = hosts.iter().find(|host| placements.iter().all(|placement| placement.host != host.name));
+    match (added, omitted) {
+        (Some(added), Some(omitted)) if placements.iter().any(is_known) => {
+            Err(Refusal::ChangedList { added: added.host.clone(), omitted: omitted.name.clone() })
+        }
+        _ => Ok(()),
+    }
+}
+
+fn remove_host(cluster: &mut Cluster, name: &str) -> Result<(), Refusal> {
+    let host = cluster.hosts.iter().find(|host| host.name == name);
+    let host = host.ok_or_else(|| Refusal::UnknownHost(name.to_owned()))?;
+    if host.is_voter {
+        return Err(Refusal::RemovedVoter(name.to_owned()));
+    }
+    cluster.highest_removed_id = cluster.highest_removed_id.max(host.id);
+    cluster.hosts.retain(|host| host.name != name);
+    Ok(())
 }
 
 /// Only the first run chooses voters, so a later host changes nothing on the others.
-fn place_hosts(hosts: &mut Vec<Host>, placements: &[Placement]) -> Result<(), Refusal> {
+fn place_hosts(cluster: &mut Cluster, placements: &[Placement]) -> Result<(), Refusal> {
+    let hosts = &mut cluster.hosts;
     let is_first_run = hosts.is_empty();
     let mut named = BTreeSet::new();
     for Placement { host: name, rack } in placements {
@@ -155,7 +215,7 @@ fn place_hosts(hosts: &mut Vec<Host>, placements: &[Placement]) -> Result<(), Re
             host.rack.clone_from(rack);
             continue;
         }
-        let id = hosts.iter().map(|host| host.id).max().unwrap_or(0) + 1;
+        let id = hosts.iter().map(|host| host.id).fold(cluster.highest_removed_id, u32::max) + 1;
         hosts.push(Host { id, name: name.clone(), rack: rack.clone(), is_voter: false });
     }
     if is_first_run {
@@ -240,9 +300,20 @@ mod tests {
         assert_eq!(voters(run(&mut Existing::default(), &hosts("a=x b=x c=x d=x"))), [1, 2, 3]);
         let mut existing = Existing::default();
         assert_eq!(voters(run(&mut existing, &hosts("a=x b=y"))), [1]);
-        let added = run(&mut existing, &hosts("c=z a=x"));
+        let added = run(&mut existing, &hosts("c=z b=y a=x"));
         assert_eq!(added.to_issue, [Holder::Host("c".into())].into());
         assert_eq!(voters(added), [1]);
+    }
+
+    #[test]
+    fn a_corrected_list_is_refused() {
+        let mut existing = Existing::default();
+        run(&mut existing, &hosts("a=x typo=y c=z"));
+        let refusal = Refusal::ChangedList { added: "b".into(), omitted: "typo".into() };
+        assert_eq!(plan(&existing, &hosts("a=x b=y c=z")), Err(refusal));
+        for accepted in ["b=y", "a=z", "a=x typo=y c=z b=y"] {
+            assert!(plan(&existing, &hosts(accepted)).is_ok(), "{accepted}");
+        }
     }
 
     #[test]

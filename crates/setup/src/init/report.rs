@@ -1,16 +1,19 @@
 //! What `vltava init` tells its user.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use vltava_security::tls::AuthorityChain;
 use vltava_types::TimestampMs;
 
-use super::directory::{self, ADMIN_SETTINGS};
-use super::plan::{Holder, Plan};
+use super::directory::{self, ADMIN_SETTINGS, CLUSTER, COMMON_SETTINGS};
+use super::plan::{Holder, Plan, VOTERS};
 use crate::password::ADMIN_FILE;
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
+
+/// A certificate with fewer days left is due. The doctor warns no earlier.
+const DUE_DAYS: i64 = 21;
 
 pub struct Report<'a> {
     /// As the user wrote it.
@@ -19,8 +22,12 @@ pub struct Report<'a> {
     pub is_first_run: bool,
     pub has_new_password: bool,
     pub has_new_admin_settings: bool,
+    pub has_new_common_settings: bool,
+    pub common_settings: &'a str,
+    pub removed: Option<&'a str>,
     /// The holders of which any file changed.
     pub changed: BTreeSet<&'a Holder>,
+    pub expiries: BTreeMap<&'a Holder, TimestampMs>,
     pub newest_authority: &'a AuthorityChain,
     pub days: u32,
     pub now: TimestampMs,
@@ -29,8 +36,12 @@ pub struct Report<'a> {
 impl Report<'_> {
     pub fn text(&self) -> String {
         let mut lines: Vec<String> = self.plan.holders.iter().map(|holder| self.holder(holder)).collect();
+        lines.extend(
+            self.removed.map(|name| format!("Removed {name}. Its certificate stays valid, so erase the host.")),
+        );
         lines.push(format!("The nodes' principal is User:CN={}.", self.plan.cluster.node_name));
-        lines.extend(self.warnings().iter().map(|warning| format!("warning: {warning}")));
+        let warnings = [self.certificate_warnings(), self.redundancy_warnings(), self.loss_warnings()].concat();
+        lines.extend(warnings.iter().map(|warning| format!("warning: {warning}")));
         lines.extend(self.next_steps());
         lines.join("\n") + "\n"
     }
@@ -51,18 +62,63 @@ impl Report<'_> {
         format!("{} ({role}): {change}", self.directory.join(directory::of_holder(holder)).display())
     }
 
-    fn warnings(&self) -> Vec<String> {
+    fn certificate_warnings(&self) -> Vec<String> {
         let mut warnings = Vec::from_iter(self.newest_authority.warning().map(str::to_owned));
-        let days_left = (self.newest_authority.expires_at().0 - self.now.0) / DAY_MS;
-        if !self.plan.to_issue.is_empty() && days_left + 1 < i64::from(self.days) {
-            warnings.push(format!("the authority expires in {days_left} days, and the new certificates with it"));
+        let days_until = |time: TimestampMs| (time.0 - self.now.0) / DAY_MS;
+        let days_left = days_until(self.newest_authority.expires_at());
+        let cuts_new_ones = !self.plan.to_issue.is_empty() && days_left + 1 < i64::from(self.days);
+        if cuts_new_ones || days_left < DUE_DAYS {
+            warnings.push(format!("the authority expires in {days_left} days, and all certificates with it"));
         }
-        let racks: BTreeSet<_> = self.plan.cluster.hosts.iter().map(|host| &host.rack).collect();
+        for (&holder, &expiry) in &self.expiries {
+            let days_left = days_until(expiry);
+            // A renewal cannot outlast the authority.
+            let is_renewable = self.now < expiry && expiry < self.newest_authority.expires_at();
+            if days_left < DUE_DAYS && is_renewable && !self.plan.to_issue.contains(holder) {
+                let (Holder::Host(name) | Holder::Client(name)) = holder;
+                warnings
+                    .push(format!("the certificate of {name} expires in {days_left} days; run `vltava init --renew`"));
+            }
+        }
+        warnings
+    }
+
+    fn redundancy_warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let hosts = &self.plan.cluster.hosts;
+        let racks: BTreeSet<_> = hosts.iter().map(|host| &host.rack).collect();
         if self.is_first_run && racks.len() < 3 {
             warnings.push("a cluster needs hosts in three racks to outlast the loss of any one".to_owned());
         }
+        if hosts.len() < VOTERS {
+            return warnings;
+        }
+        if hosts.iter().filter(|host| host.is_voter).count() < VOTERS {
+            warnings.push(format!(
+                "the loss of one voter stops the cluster; if no node has run yet, delete the directory and name all \
+                 hosts in one run; otherwise add voters to the running cluster, and set their is_voter in {CLUSTER}"
+            ));
+        }
+        let mut lines = self.common_settings.lines().rev();
+        if lines.find_map(|line| line.strip_prefix("default.replication.factor=")).map(str::trim) == Some("1") {
+            warnings.push(format!(
+                "new topics get one replica; set default.replication.factor=3 and min.insync.replicas=2 in \
+                 {COMMON_SETTINGS}, and add replicas to the existing topics before you install it"
+            ));
+        }
+        warnings
+    }
+
+    fn loss_warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
         if self.has_new_password && !self.is_first_run {
-            warnings.push(format!("{ADMIN_FILE} was missing; a cluster that has run does not know the new password"));
+            warnings.push(format!("{ADMIN_FILE} had no password; a cluster that has run does not know the new one"));
+        }
+        if self.has_new_common_settings && !self.is_first_run {
+            warnings.push(format!(
+                "{COMMON_SETTINGS} was missing, and has the defaults again; before you install, copy your own \
+                 settings into it from a host's /etc/vltava/server.properties, and run this command again"
+            ));
         }
         warnings
     }
@@ -77,7 +133,8 @@ impl Report<'_> {
         }
         if self.has_new_admin_settings {
             let file = self.directory.join(ADMIN_SETTINGS);
-            steps.push(format!("Give {} to `vltava profile create NAME --command-config`.", file.display()));
+            let verb = if self.is_first_run { "create" } else { "set" };
+            steps.push(format!("Give {} to `vltava profile {verb} NAME --command-config`.", file.display()));
         }
         let signing = self.plan.cluster.signing_authority;
         if signing < *self.plan.trusted.end() {

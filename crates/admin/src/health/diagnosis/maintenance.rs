@@ -15,6 +15,7 @@ const HOUR_MS: i64 = 60 * MINUTE_MS;
 const DAY_MS: i64 = 24 * HOUR_MS;
 const WARNING_EXPIRY_MS: i64 = 21 * DAY_MS;
 const CRITICAL_EXPIRY_MS: i64 = 3 * DAY_MS;
+const RENEWAL: &str = "It is loaded without a restart. If `vltava init` issued it, run `vltava init --renew`.";
 
 /// The facts leave out certificates that are still early in their lifetime, however short that is.
 pub fn certificates(facts: &Facts) -> Vec<Finding> {
@@ -35,12 +36,12 @@ pub fn certificates(facts: &Facts) -> Vec<Finding> {
     };
     let mut findings = vec![];
     for (id, broker) in &facts.brokers {
-        let fix = "Copy a renewed key store over the broker's ssl.keystore.location. It is loaded without a restart.";
+        let fix = format!("Copy a renewed key store over the broker's ssl.keystore.location. {RENEWAL}");
         findings.extend(
             broker
                 .certificates
                 .iter()
-                .filter_map(|it| finding(&it.subject, it.expires_at.0, &format!("broker {id}"), fix)),
+                .filter_map(|it| finding(&it.subject, it.expires_at.0, &format!("broker {id}"), &fix)),
         );
     }
     // The doctor's own connections show only one listener of each broker.
@@ -48,10 +49,7 @@ pub fn certificates(facts: &Facts) -> Vec<Finding> {
         let seen = facts.brokers.get(&id).into_iter().flat_map(|broker| &broker.certificates);
         let mut known = BTreeSet::from_iter(seen.map(|it| (&it.subject, it.expires_at.0)));
         for it in node.report.certificates.iter().filter(|it| known.insert((&it.subject, it.expires_at_ms))) {
-            let fix = format!(
-                "Copy a renewed key store over that of the listener {}. It is loaded without a restart.",
-                it.listener
-            );
+            let fix = format!("Copy a renewed key store over that of the listener {}. {RENEWAL}", it.listener);
             findings.extend(finding(&it.subject, it.expires_at_ms, &format!("node {id}"), &fix));
         }
     }
