@@ -2,6 +2,7 @@
 
 import json
 import re
+from urllib.parse import parse_qs, urlsplit
 
 import pytest
 from playwright.sync_api import expect
@@ -34,6 +35,21 @@ def test_a_topic_shows_earlier_events_and_its_clients_and_keeps_its_range(page, 
     area.drag_to(area, source_position={"x": 10, "y": 20}, target_position={"x": 60, "y": 20}, steps=3)
     expect(page).to_have_url(re.compile(r"&since=\d+&until=\d+$"))
     expect(page.get_by_role("region", name="Timeline")).to_contain_text("No event in this range")
+
+
+def test_rebalances_do_not_displace_findings_from_the_overview(page, broker):
+    recorded = [("group-rebalanced", "group")] * 200 + [("finding-ended", "cluster"), ("consumer-stuck", "group")]
+
+    def answer(route):
+        wanted = set(parse_qs(urlsplit(route.request.url).query)["kind"][0].split(","))
+        events = [{"time": "1", "node": 1, "kind": kind, "text": kind}
+                  for kind, category in recorded if wanted & {kind, category}]
+        route.fulfill(json={"events": events[:200], "warnings": []})
+
+    page.route("**/api/events?*", answer)
+    visit(page, broker)
+    entries = page.get_by_role("region", name="Timeline").locator("li span")
+    expect(entries).to_have_text(["finding-ended", "consumer-stuck"])
 
 
 def test_a_cluster_without_a_history_says_so_once(page, broker):

@@ -106,15 +106,22 @@ impl Question for Request {
 pub fn merge(answers: BTreeMap<i32, Result<Page, Failure>>, grid: Grid) -> Result<History, Failure> {
     let (pages, missing) = every_node::split(answers, HISTORY, UNSUPPORTED)?;
     let mut merged = BTreeMap::new();
+    let mut size_parts = BTreeMap::<_, Vec<_>>::new();
     let mut incomplete = BTreeSet::new();
     for page in pages {
         incomplete.extend(page.left_out_ms.into_keys());
         // A series is on two pages if the node has added another between them.
         let of_node = page.series.into_iter().map(|series| ((series.metric.clone(), series.subject.clone()), series));
         for (key, series) in BTreeMap::from_iter(of_node) {
+            if series.metric == metrics::TOPIC_SIZE.name {
+                size_parts.entry(key.clone()).or_default().push(series.values.clone());
+            }
             let all = merged.entry(key).or_insert_with(|| Series { values: vec![None; grid.points], ..series.clone() });
             combine(&mut all.values, &series);
         }
+    }
+    for (key, parts) in size_parts {
+        merged.entry(key).and_modify(|total| vltava_history::sizes::blank_incomplete(&mut total.values, &parts));
     }
     let mut left_out = vec![];
     if !incomplete.is_empty() {

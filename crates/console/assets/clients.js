@@ -15,6 +15,7 @@ const CHARTS = [
 const TOPIC_PAGE_SIZE = 10;
 
 const minute = (ms) => time(ms).slice(5, 16);
+const nobody = ({ monitor }) => (monitor.cluster?.may_describe === false ? "None of your clients" : "No client");
 const lines = (first, second) => [h("div", first), h("div.muted", second)];
 
 function topics(verb, names, hasMore) {
@@ -63,7 +64,7 @@ export function clientsPage(view) {
         cell: (row) => row.peak_at_ms && lines(`${bytes(row.peak_bytes_per_second)}/s`, minute(row.peak_at_ms)),
         value: (row) => row.peak_bytes_per_second,
       },
-    }, topic ? "No client has written or read this topic since the brokers started." : "No client has connected."))];
+    }, topic ? `${nobody(view)} has written or read this topic since the brokers started.` : "No client has connected."))];
   });
   if (topic) return [heading(topic, { parent: "Clients" }), list];
   return [heading("Clients"), list, historySection(readHistory(view, { charts: CHARTS, filters: [{ kind: "client" }] }))];
@@ -81,7 +82,7 @@ export function topicClients(view, topic) {
       User: (row) => lines(row.user, row.address),
       "#Now": by((row) => row.per_second[traffic], (rate) => `${bytes(rate)}/s`),
       "#Total": by((row) => row.total[traffic], bytes),
-    }, `No client has ${verb} this topic since the brokers started.`, { id: title.toLowerCase(), size: TOPIC_PAGE_SIZE }));
+    }, `${nobody(view)} has ${verb} this topic since the brokers started.`, { id: title.toLowerCase(), size: TOPIC_PAGE_SIZE }));
     return [
       warnings.map((warning) => notice(warning)),
       clients && h("div.columns", side("Writers", "written", "bytes_in"), side("Readers", "read", "bytes_out")),

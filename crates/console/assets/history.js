@@ -22,9 +22,9 @@ const SPARSE_METRIC = /^(partition|client|writer|reader)\./;
  *
  * - `subject` is the filter of the history: {node}, {topic}, {group} or {}.
  * - A chart is [title, format, metrics]. `metrics` is a name, for one line per subject, or maps names to the labels of lines.
- * - `filters` select the events, and `isShown` may leave some out.
+ * - `filters` select the events.
  */
-export function readHistory(view, { subject = {}, charts, filters = [subject], isShown = () => true }) {
+export function readHistory(view, { subject = {}, charts, filters = [subject] }) {
   const zoom = (since, until) => (location.hash = href(view.path, { ...view.parameters, since, until }));
   const parts = charts.map(([title, format, metrics]) => {
     const [plot, rest] = [chart(view, format, zoom), h("p.note")];
@@ -63,7 +63,6 @@ export function readHistory(view, { subject = {}, charts, filters = [subject], i
   const showEvents = async () => {
     const range = chosenRange(view);
     const found = await readEvents(filters, range, view.signal);
-    found.events = found.events.filter(isShown);
     for (const { plot } of parts) plot.mark(found.events);
     render(events, timeline(found, { ...(filters.length === 1 && filters[0]), ...range }));
   };

@@ -26,16 +26,20 @@ const CHARTS = [
   ["Free disk space", bytes, "node.disk_free"],
 ];
 
-/** Two requests, so that the events of applications never displace those of the cluster. */
-const EVENT_FILTERS = [{ kind: "cluster" }, { kind: "change,group,transaction,client" }];
-const ROUTINE_KINDS = ["group-rebalanced", "group-changed"];
+/** The events of groups, without their routine rebalances and changes. */
+const GROUP_KINDS = [
+  "consumer-stuck", "consumer-not-committing", "group-falling-behind", "group-skipped-records", "groups-left-out",
+  "group-missed-records", "group-member-stalled", "group-member-refused", "finding-ended",
+];
+
+/** Each request has its own limit, so that one sort of events never displaces another. */
+const EVENT_FILTERS = [{ kind: "cluster" }, { kind: "change,transaction,client" }, { kind: GROUP_KINDS.join() }];
 
 export function overviewPage(view) {
   const { monitor, findings, signal } = view;
   const [identity, tiles, brokers, leaders] = [h("span.muted"), h("div.tiles"), h("div"), h("div")];
   const worst = h("div");
-  const isShown = (event) => !ROUTINE_KINDS.includes(event.kind);
-  const { controls, cards, timeline } = readHistory(view, { charts: CHARTS, filters: EVENT_FILTERS, isShown });
+  const { controls, cards, timeline } = readHistory(view, { charts: CHARTS, filters: EVENT_FILTERS });
   const body = h("div.stack",
     tiles,
     controls,

@@ -20,10 +20,14 @@ const TONES = new Map([
 /** The list at the end of a failover's events, which would leave room for few of them. */
 const SEVERAL_TOPICS = / \[[^[;]* of topic [^[]*; [^[]*\]$/;
 
+const isSame = (a, b) => a.time === b.time && a.node === b.node && a.text === b.text;
+
 /** Returns the events of all `filters`, the newest first, and sentences about those that are missing. */
 export async function readEvents(filters, range, signal) {
   const pages = await Promise.all(filters.map((filter) => get("events", { ...filter, ...range }, signal)));
-  const events = pages.flatMap((page) => page.events).map(({ time: at, kind, text, is_warning: isWarning, is_finding: isFinding }) =>
+  const isNew = (event, index) => !pages.slice(0, index).some((page) => page.events.some((other) => isSame(event, other)));
+  const distinct = pages.flatMap((page, index) => page.events.filter((event) => isNew(event, index)));
+  const events = distinct.map(({ time: at, kind, text, is_warning: isWarning, is_finding: isFinding }) =>
     ({ time: Number(at), kind, text, tone: TONES.get(kind) ?? (isWarning || isFinding ? "warn" : "") }));
   const cutOffs = pages.filter((page) => page.has_earlier && page.events.length > 0).map((page) => Number(page.events.at(-1).time));
   const gaps = [...pages[0].warnings];

@@ -11,6 +11,7 @@ mod producer_clocks;
 mod slow_writes;
 mod stalls;
 
+use vltava_admin_messages::events::Record;
 use vltava_types::event::EventKind;
 
 use crate::{Store, Subject};
@@ -20,6 +21,10 @@ pub use ongoing::Ongoing;
 type Rule = fn(&Store, i64) -> Vec<Finding>;
 
 const RULES: &[Rule] = &[stalls::find, slow_writes::find, hot_partitions::find, producer_clocks::find, fencing::find];
+
+/// The details of an event that hold the writers whom its message names.
+const WRITER: &str = "writer";
+const OTHER_WRITER: &str = "other_writer";
 
 /// Trouble that is going on. Its kind and its subject identify it from one round to the next.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,4 +79,14 @@ impl Finding {
 #[must_use]
 pub fn find(store: &Store, now_ms: i64) -> Vec<Finding> {
     RULES.iter().flat_map(|rule| rule(store, now_ms)).collect()
+}
+
+/// An event for a user who may not see other users' clients. `None` if its message was cut within or before a name.
+#[must_use]
+pub fn without_writers(mut record: Record) -> Option<Record> {
+    for writer in [OTHER_WRITER, WRITER].into_iter().filter_map(|detail| record.details.remove(detail)) {
+        let (before, after) = record.message.rsplit_once(&writer)?;
+        record.message = format!("{before}a hidden client{after}");
+    }
+    Some(record)
 }

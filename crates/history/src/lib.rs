@@ -6,6 +6,7 @@
 pub mod findings;
 pub mod metrics;
 mod samples;
+pub mod sizes;
 mod store;
 
 pub use metrics::Metric;

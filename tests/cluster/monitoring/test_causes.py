@@ -24,8 +24,8 @@ WRITERS = [
     ("producers-fence-each-other", r'client "books-blue" .* and client "books-green" .* fenced each other'),
 ]
 STALL = ("node-stalled", r"node 2 stalled for about .* between .*: its whole process was paused")
-FOLLOWER = ("writes-slow", r"writes to node [13] were slow for .*: they waited up to .* for follower 2$")
-DISK = ("writes-slow", r"writes to node 2 were slow for .*: its disk took")
+FOLLOWER = ("writes-slow", r"writes to node [13] were slow for .*: .*they waited up to .* for follower 2$")
+DISK = ("writes-slow", r"writes to node 2 were slow for .*: .*its disk took")
 
 
 def write_records(site: Site) -> None:

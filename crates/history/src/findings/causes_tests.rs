@@ -1,6 +1,8 @@
 //! The findings about nodes and writers, on faked histories.
 
-use super::{Finding, Ongoing, find};
+use vltava_admin_messages::events::Record;
+
+use super::{Finding, Ongoing, find, without_writers};
 use crate::metrics::*;
 use crate::{Client, INTERVAL_MS, Samples, Store, Subject};
 
@@ -144,6 +146,40 @@ fn slow_writes_name_the_cpu_the_disk_or_the_follower() {
     assert_eq!(slow_writes(60.0, 20.0, [280.0, 20.0]), "they waited up to 280 ms for follower 2");
     assert_eq!(slow_writes(2.0, 5.0, [250.0, 280.0]), "they waited up to 280 ms for followers 2 and 3");
     assert_eq!(slow_writes(2.0, 5.0, [5.0, 5.0]), "neither its CPU, its disk nor a follower explains it");
+}
+
+#[test]
+fn slow_writes_end_two_minutes_after_the_last_and_name_a_cause_that_has_changed() {
+    let found = events(70, |round, samples| match round {
+        12..20 => node(samples, &[(NODE_PRODUCE_MS, 300.0), (NODE_CPU_WAIT, 60.0)]),
+        30 | 40 | 41 | 42 | 50 => {
+            node(samples, &[(NODE_PRODUCE_MS, 300.0)]);
+            follower(samples, "2", 280.0);
+        }
+        _ => node(samples, &[(NODE_PRODUCE_MS, 5.0)]),
+    });
+    assert_eq!(Vec::from_iter(found.iter().filter_map(|event| event.split(':').next())), ["15", "64"]);
+    let causes = "at first the node was short of CPU, and at last they waited up to 280 ms for follower 2";
+    assert!(found[1].ends_with(causes), "{found:?}");
+}
+
+#[test]
+fn every_writer_can_be_hidden() {
+    let rounds = run(40, |round, samples| {
+        node(samples, &[(NODE_CLOCK_COMPARED, 1.0)]);
+        if round < 12 {
+            HOT_KEY.push(samples);
+            samples.push(WRITER_CLOCK_AHEAD_MS, writer("views", "shop"), 60_000.0);
+            takeover(samples, if round % 2 == 0 { "a" } else { "bb" });
+        }
+    });
+    let mut ongoing = Ongoing::default();
+    let events = Vec::from_iter(rounds.into_iter().flat_map(|findings| ongoing.update(findings, 0)));
+    assert_eq!(events.len(), 6);
+    for event in events {
+        let shown = without_writers(Record::new(&event, 1, 0)).unwrap();
+        assert!(!format!("{shown:?}").contains("10.0.0."), "{shown:?}");
+    }
 }
 
 #[test]

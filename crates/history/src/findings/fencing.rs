@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use vltava_types::event::{Category, EventKind};
 
-use super::Finding;
 use super::episodes::{self, MAX_EPISODE_MS, time_of_day};
+use super::{Finding, OTHER_WRITER, WRITER};
 use crate::metrics::PRODUCER_TAKEOVERS;
 use crate::{Client, Point, Store, Subject};
 
@@ -36,9 +36,12 @@ fn of_id(id: Subject, mut takeovers: Vec<(Point, &Client)>, now_ms: i64) -> Opti
     }
     let mut clients = takeovers.iter().rev().take(episode.len()).map(|(_, client)| *client);
     let latest = clients.next()?;
-    let who = match clients.find(|client| *client != latest) {
-        Some(other) => format!("{} and {}", latest.min(other), latest.max(other)),
-        None => format!("two producers of {latest}"),
+    let (who, details) = match clients.find(|client| *client != latest) {
+        Some(other) => {
+            let (first, second) = (latest.min(other).to_string(), latest.max(other).to_string());
+            (format!("{first} and {second}"), vec![(WRITER, first), (OTHER_WRITER, second)])
+        }
+        None => (format!("two producers of {latest}"), vec![(WRITER, latest.to_string())]),
     };
     let since = time_of_day(first_ms);
     let text = format!("{who} share a transactional id, and have fenced each other {count} times since {since}");
@@ -47,5 +50,5 @@ fn of_id(id: Subject, mut takeovers: Vec<(Point, &Client)>, now_ms: i64) -> Opti
     let transactional_id = id.label.clone()?;
     let event_text = Some(format!("{text}: {transactional_id}"));
     let finding = Finding::new(FENCE_EACH_OTHER, id, text, fix);
-    Some(Finding { event_text, transactional_id: Some(transactional_id), ..finding })
+    Some(Finding { details, event_text, transactional_id: Some(transactional_id), ..finding })
 }

@@ -5,8 +5,8 @@
 
 use vltava_types::event::{Category, EventKind};
 
-use super::Finding;
 use super::episodes::{self, MAX_EPISODE_MS, during, mean_during, time_of_day};
+use super::{Finding, WRITER};
 use crate::metrics::{
     HOT_PARTITION_HAS_KEYS, HOT_PARTITION_OTHER_RECORDS, HOT_PARTITION_RECORDS, TOPIC_BYTES_IN, TOPIC_PARTITIONS,
     WRITER_RECORDS,
@@ -76,7 +76,8 @@ fn of_partition(store: &Store, partition: &Subject, records: &Series, now_ms: i6
         "Check how the producer chooses partitions."
     };
     let fix = format!("{advice} More partitions or consumers do not help, because one consumer reads this partition.");
-    let finding = Finding::new(PARTITION_HOT, partition.clone(), text, fix).with_detail("since_ms", since_ms);
+    let mut finding = Finding::new(PARTITION_HOT, partition.clone(), text, fix).with_detail("since_ms", since_ms);
+    finding.details.extend(writer.map(|writer| (WRITER, writer.to_string())));
     Some(finding.with_detail("percent", percent.round()))
 }
 

@@ -7,7 +7,7 @@ use vltava_admin_messages::reports::Problem;
 use vltava_types::event::{Category, Event, EventKind};
 use vltava_types::{BrokerId, PartitionIndex};
 
-use super::Finding;
+use super::{Finding, WRITER};
 use crate::Subject;
 
 const ENDED: EventKind = EventKind::info("finding-ended", Category::Cluster);
@@ -120,7 +120,9 @@ fn end(episode: &Episode) -> Event {
     } else {
         format!("{} has ended{client}, after {duration}", kind.name)
     };
-    about(subject, ended, message).with_detail("finding", kind.name)
+    let mut event = about(subject, ended, message).with_detail("finding", kind.name);
+    event.details.extend(subject.client.iter().map(|client| (WRITER, client.to_string())));
+    event
 }
 
 fn about(subject: &Subject, kind: EventKind, message: String) -> Event {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use vltava_admin_messages::events::rounded_duration;
 use vltava_types::event::{Category, EventKind};
 
-use super::Finding;
+use super::{Finding, WRITER};
 use crate::metrics::{NODE_CLOCK_COMPARED, WRITER_CLOCK_AHEAD_MS, WRITER_RECORDS};
 use crate::{Client, INTERVAL_MS, Store, Subject};
 
@@ -64,7 +64,8 @@ fn blame(client: &Client, ahead: &Ahead<'_>) -> Option<Finding> {
     );
     let fix = "Correct the clock of its host, or the timestamps that it sets or copies. They delay retention, and mislead \
                searches by time and stream windows. The topic's message.timestamp.after.max.ms rejects such records.";
-    Some(Finding::new(CLOCK_AHEAD, ahead.writer.clone(), text, fix).with_detail("ahead_ms", ahead.by_ms))
+    let finding = Finding::new(CLOCK_AHEAD, ahead.writer.clone(), text, fix);
+    Some(finding.with_detail("ahead_ms", ahead.by_ms).with_detail(WRITER, client))
 }
 
 fn doubt(node: &Subject, client: &Client, ahead: &Ahead<'_>) -> Option<Finding> {

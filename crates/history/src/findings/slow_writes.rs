@@ -22,7 +22,8 @@ const MIN_FACTOR: f64 = 4.0;
 /// This multiple of a limit is slow even if it is usual.
 const ALWAYS_SLOW_FACTOR: f64 = 5.0;
 
-/// Writes are reported while this time has [`MIN_SLOW_INTERVALS`], or one in which they took [`VERY_SLOW_MS`].
+/// Writes are reported once this time has [`MIN_SLOW_INTERVALS`], or one in which they took [`VERY_SLOW_MS`], and until it
+/// has no slow interval.
 const WINDOW_MS: i64 = 120_000;
 const MIN_SLOW_INTERVALS: usize = 4;
 const VERY_SLOW_MS: f64 = 5_000.0;
@@ -52,21 +53,44 @@ pub(super) fn find(store: &Store, now_ms: i64) -> Vec<Finding> {
 }
 
 fn of_node(store: &Store, node: &Subject, now_ms: i64) -> Option<Finding> {
-    let recent = slow_intervals(store, node, now_ms - WINDOW_MS, now_ms);
-    if recent.len() < MIN_SLOW_INTERVALS && recent.iter().all(|point| point.value < VERY_SLOW_MS) {
+    if slow_intervals(store, node, now_ms - WINDOW_MS, now_ms).is_empty() {
         return None;
     }
     let slow = slow_intervals(store, node, now_ms - MAX_EPISODE_MS, now_ms);
     let episode = episodes::latest(&slow, WINDOW_MS);
+    let is_dense = |points: &[Point]| points[MIN_SLOW_INTERVALS - 1].time_ms - points[0].time_ms < WINDOW_MS;
+    if !episode.windows(MIN_SLOW_INTERVALS).any(is_dense) && episode.iter().all(|point| point.value < VERY_SLOW_MS) {
+        return None;
+    }
     let since_ms = episode.first()?.time_ms;
     let until_ms = episodes::end_ms(episode);
     let mean_ms = mean_during(store, NODE_PRODUCE_MS, node, episode);
     let worst_ms = episode.iter().map(|point| point.value).fold(0.0, f64::max);
-    let duration = |ms: f64| rounded_duration(ms as u64);
 
-    // The cause may have changed.
-    let latest = &episode[episode.len().saturating_sub(MIN_SLOW_INTERVALS)..];
-    let (cause, why, fix) = match cause(store, node, latest) {
+    let length = episode.len().min(MIN_SLOW_INTERVALS);
+    let (first_cause, first_why, _) = explain(cause(store, node, &episode[..length]));
+    let (cause, mut why, fix) = explain(cause(store, node, &episode[episode.len() - length..]));
+    if cause != first_cause {
+        why = format!("at first {first_why}, and at last {why}");
+    }
+    let text = format!(
+        "writes to node {} were slow for {}, between {} and {}, taking {} on average and up to {}: {why}",
+        node.node?,
+        rounded_duration((until_ms - since_ms).unsigned_abs()),
+        time_of_day(since_ms),
+        time_of_day(until_ms),
+        duration(mean_ms),
+        duration(worst_ms),
+    );
+    let finding = Finding::new(WRITES_SLOW, node.clone(), text, fix)
+        .with_detail("cause", cause)
+        .with_detail("since_ms", since_ms);
+    Some(Finding { is_summary: true, ..finding })
+}
+
+/// Its name, its clause, and what to do.
+fn explain(cause: Cause) -> (&'static str, String, &'static str) {
+    match cause {
         Cause::Cpu => (
             "cpu",
             "the node was short of CPU".to_owned(),
@@ -87,20 +111,11 @@ fn of_node(store: &Store, node: &Subject, now_ms: i64) -> Option<Finding> {
             "neither its CPU, its disk nor a follower explains it".to_owned(),
             "See `vltava events --kind cluster` for elections and changes of the ISR at that time.",
         ),
-    };
-    let text = format!(
-        "writes to node {} were slow for {}, between {} and {}, taking {} on average and up to {}: {why}",
-        node.node?,
-        rounded_duration((until_ms - since_ms).unsigned_abs()),
-        time_of_day(since_ms),
-        time_of_day(until_ms),
-        duration(mean_ms),
-        duration(worst_ms),
-    );
-    let finding = Finding::new(WRITES_SLOW, node.clone(), text, fix)
-        .with_detail("cause", cause)
-        .with_detail("since_ms", since_ms);
-    Some(Finding { is_summary: true, ..finding })
+    }
+}
+
+fn duration(ms: f64) -> String {
+    rounded_duration(ms as u64)
 }
 
 /// Each has the highest value that made it slow. Those in which the node itself stalled have their own finding.

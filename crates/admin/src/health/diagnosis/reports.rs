@@ -44,12 +44,18 @@ fn may_share_cluster(one: &Server, other: &Server) -> bool {
 
 pub fn problems(facts: &Facts) -> Vec<Finding> {
     let mut findings = vec![];
+    let mut clocks = BTreeSet::new();
     for (id, node) in nodes(facts) {
         for problem in &node.report.problems {
             let severity = if problem.is_critical { Severity::Critical } else { Severity::Warning };
             findings.push(Finding::new(severity, Check::Nodes, format!("node {id} {}", problem.text), &problem.fix));
         }
         for note in &node.report.client_notes {
+            // Every leader that a client writes to sees its clock.
+            let clock = note.text.strip_prefix("reports that the clock of ").and_then(|rest| rest.rsplit_once(" is "));
+            if clock.is_some_and(|(client, _)| !clocks.insert(client)) {
+                continue;
+            }
             let finding = Finding::new(Severity::Note, Check::Nodes, format!("node {id} {}", note.text), &note.fix);
             findings.push(finding.with_commands(&note.commands));
         }

@@ -3,6 +3,7 @@
 use vltava_acl::{Operation, Resource};
 use vltava_admin_messages::events::{EVENTS, Page, Record, Request};
 use vltava_admin_messages::rpc::Service;
+use vltava_history::findings::without_writers;
 use vltava_peer::reports::Memory;
 
 use super::any_node::{NodeRequest, User};
@@ -45,7 +46,8 @@ fn visible(mut record: Record, allows: impl Fn(Operation, Resource<'_>) -> bool)
     } else {
         subjects.into_iter().all(|subject| allows(operation, subject))
     };
-    is_visible.then_some(record)
+    let record = is_visible.then_some(record)?;
+    if allows(Operation::Describe, Resource::CLUSTER) { Some(record) } else { without_writers(record) }
 }
 
 #[cfg(test)]

@@ -11,8 +11,8 @@ use vltava_types::event::{Category, EventKind};
 use super::group::Group;
 use super::progress::{Change, Progress};
 use super::{Answers, Partition, Questions, command, duration};
-use crate::findings::Finding;
 use crate::findings::episodes::time_of_day;
+use crate::findings::{Finding, WRITER};
 use crate::{Client, Subject};
 
 const FALLING_BEHIND: EventKind = EventKind::info("group-falling-behind", Category::Group);
@@ -53,6 +53,7 @@ pub(super) struct Step {
 /// Follows what was written and not consumed. That is the lag, but a rebalance does not change it.
 #[derive(Debug)]
 pub(super) struct Trend {
+    started_ms: i64,
     written: i64,
     deficit: i64,
     /// The last commit at which it kept up.
@@ -101,6 +102,7 @@ impl Trend {
     pub const fn new(now_ms: i64) -> Self {
         let start = Point { at_ms: now_ms, written: 0, deficit: 0 };
         Self {
+            started_ms: now_ms,
             written: 0,
             deficit: 0,
             base: start,
@@ -240,7 +242,11 @@ fn is_too_slow(trend: &Trend, partitions: &[&Progress], now_ms: i64) -> bool {
 fn word(group_id: &str, group: &Group, topic: &str, trend: &Trend, since_wall_clock_ms: i64) -> Finding {
     let partitions = group.partitions.iter().filter(|(partition, _)| *partition.topic == *topic);
     let lag: i64 = partitions.clone().map(|(_, progress)| progress.lag()).sum();
-    let since = time_of_day(since_wall_clock_ms);
+    let mut since = time_of_day(since_wall_clock_ms);
+    // It may have begun under another coordinator or member, unless this one was seen to keep up.
+    if trend.base.at_ms - trend.started_ms < MIN_DURATION_MS {
+        since += " or earlier";
+    }
     let mut text =
         format!("group {group_id} has been falling behind on {topic} since {since}: it lags by {lag} records");
     if let Some(age_ms) = partitions.clone().filter_map(|(_, progress)| progress.age_ms).max() {
@@ -254,13 +260,15 @@ fn word(group_id: &str, group: &Group, topic: &str, trend: &Trend, since_wall_cl
     let consumed = 100.0 * (1.0 - (trend.high.deficit - trend.base.deficit) as f64 / written);
     text += &format!(", and consumes {:.0} % of what arrives", consumed.max(0.0));
     let mut subject = Subject::group(group_id).with_topic(topic);
+    let mut details = vec![];
     if let WriterSearch::Done(Some((client, share))) = &trend.writer {
         text += &format!("; {client} writes {share:.0} % of the records");
         subject = subject.with_client(client.clone());
+        details.push((WRITER, client.to_string()));
     }
     let fix = "If the writes have risen, check that writer. Otherwise make the consumers faster, or add some, up to one \
                for each partition. `vltava groups describe` shows the lag of each partition.";
     let commands = vec![command(&["groups", "describe"], &[], group_id)];
-    let finding = Finding { commands, ..Finding::new(FALLING_BEHIND, subject, text, fix) };
+    let finding = Finding { commands, details, ..Finding::new(FALLING_BEHIND, subject, text, fix) };
     finding.with_detail("since_ms", since_wall_clock_ms).with_detail("lag", lag)
 }

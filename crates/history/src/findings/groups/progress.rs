@@ -44,9 +44,8 @@ pub(super) struct Progress {
     pub served_ms: Option<i64>,
     pub stall: Option<Box<Stall>>,
     pub start: Start,
-    /// How long its offset may stand still, by its commits to earlier coordinators. Their intervals include times
-    /// without records, so this only counts until its habits are known here.
-    pub inherited_patience_ms: Option<i64>,
+    /// The longest interval of its commits to earlier coordinators. It includes times without records.
+    inherited_wait: Option<Wait>,
     /// When the offset last moved, if that was before it was first observed.
     inherited_move_ms: Option<i64>,
     advances: u8,
@@ -122,6 +121,12 @@ impl Progress {
         self.advances >= 2
     }
 
+    /// What earlier coordinators add to its patience. `None` if its habits are known neither from them nor here.
+    pub fn inherited_patience_ms(&self) -> Option<i64> {
+        let inherited_ms = self.inherited_wait.map(|wait| UNKNOWN_HABITS_MS.min(3 * wait.length_ms));
+        inherited_ms.or_else(|| self.has_known_habits().then_some(0))
+    }
+
     /// How long its offset may stand still.
     pub fn patience_ms(&self) -> i64 {
         MIN_PATIENCE_MS.max(3 * self.longest_wait.length_ms)
@@ -170,7 +175,8 @@ impl Progress {
         }
         if let Some(pace) = position.pace.filter(|_| self.committed.is_none()) {
             self.inherited_move_ms = Some(now_ms - pace.still_ms);
-            self.inherited_patience_ms = pace.interval_ms.map(|ms| ms.saturating_mul(3).min(UNKNOWN_HABITS_MS));
+            let interval_ms = pace.interval_ms.map(|ms| ms.min(UNKNOWN_HABITS_MS));
+            self.inherited_wait = interval_ms.map(|length_ms| Wait { length_ms, ended_ms: now_ms, later_commits: 0 });
         }
         if position.committed != self.committed {
             self.on_moved(position.committed, now_ms);
@@ -271,6 +277,9 @@ impl Progress {
         let has_advanced = committed > self.committed;
         if has_advanced {
             self.longest_wait.on_commit(stall.map_or(0, |stall| now_ms - stall.attended_ms), now_ms);
+            if let Some(wait) = &mut self.inherited_wait {
+                wait.on_commit(0, now_ms);
+            }
         } else {
             self.mark = None;
         }

@@ -93,7 +93,7 @@ fn is_passed_over(progress: &Progress, stall: &Stall, now_ms: i64) -> bool {
     let Some((pending_ms, overtaken_ms)) = stall.pending_ms.zip(stall.overtaken_ms) else { return false };
     let mut patience_ms = progress.patience_ms();
     if !progress.has_known_habits() {
-        patience_ms = patience_ms.max(progress.inherited_patience_ms.unwrap_or(0));
+        patience_ms = patience_ms.max(progress.inherited_patience_ms().unwrap_or(0));
     }
     now_ms - pending_ms >= patience_ms && now_ms - overtaken_ms >= MIN_OVERTAKEN_MS
 }

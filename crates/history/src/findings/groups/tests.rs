@@ -551,6 +551,36 @@ fn a_group_that_is_slower_than_its_writer_falls_behind() {
 }
 
 #[test]
+fn a_new_coordinator_does_not_claim_to_know_when_a_group_began_to_fall_behind() {
+    let mut cluster = Cluster::default();
+    cluster.start("g", "app", |app, clock| {
+        join_and_write(app, clock);
+        app.consume_all(clock.records(if clock.ms < 5 * MINUTE { 30 } else { 8 }));
+    });
+    assert!(!cluster.run(10 * MINUTE).concat()[0].text.contains("or earlier"));
+    cluster.move_coordinator();
+    let finding = cluster.run(15 * MINUTE).concat().remove(0);
+    assert_names(&finding, &["since 00:10:", "UTC or earlier"]);
+    assert!(finding.details.contains(&("writer", r#"client "shop" at 10.0.0.2"#.to_owned())));
+}
+
+#[test]
+fn an_inherited_hold_outlasts_prompt_commits_and_is_then_forgotten() {
+    for moved_s in [100, 120] {
+        let mut cluster = Cluster::default();
+        cluster.start("g", "app", |app, clock| {
+            join_and_write(app, clock);
+            let is_held = matches!(clock.ms / SECOND, 30..90 | 235..385 | 1800..);
+            if is_held { app.fetch_all() } else { app.consume_all(i64::MAX) }
+        });
+        assert_eq!(cluster.run(moved_s * SECOND).concat(), []);
+        cluster.move_coordinator();
+        assert_eq!(cluster.run(30 * MINUTE).concat(), [], "{moved_s}");
+        assert_names(&cluster.run(30 * MINUTE + 160 * SECOND).concat()[0], &["no progress for at least"]);
+    }
+}
+
+#[test]
 fn a_client_that_stops_committing_is_named_with_or_without_membership() {
     for is_member in [true, false] {
         let finding = incident(move |app, clock, is_bad| {

@@ -39,7 +39,7 @@ pub(super) fn find(group_id: &str, group: &Group, now_ms: i64) -> Option<Finding
     let Uncommitted { consumer, topic, since_ms, .. } = found.iter().min_by_key(|it| it.since_ms)?;
     let records: i64 = found.iter().map(|it| it.records).sum();
     let mut text = format!(
-        "{consumer} of group {group_id} goes on reading {topic} but has committed no progress for {}",
+        "{consumer} of group {group_id} goes on reading {topic} but has committed no progress for at least {}",
         duration(now_ms - since_ms)
     );
     if found.len() > 1 {
@@ -60,21 +60,19 @@ fn judge<'a>(consumer: &'a Consumer, partitions: &[(&'a Partition, &Progress)]) 
     let read = Vec::from_iter(read);
     let (first, _, Reading { since_ms, .. }) = *read.iter().min_by_key(|(_, _, reading)| reading.since_ms)?;
     let mut patience_ms = 0;
-    let mut has_known_habits = false;
     for (_, progress) in partitions {
         let refetches = progress.stall.as_ref().and_then(|stall| stall.refetches);
         if progress.moved_ms > Some(since_ms) || refetches.is_some_and(|refetches| refetches.count > MAX_FETCHES) {
             return None;
         }
         patience_ms = patience_ms.max(progress.patience_ms());
-        has_known_habits |= progress.has_known_habits();
     }
     // This client has committed its starting point, and nothing since. One that resumes may be a batch sink.
     let has_never_committed =
         read.iter().all(|(_, progress, it)| it.has_never_committed && progress.role == Role::Committer);
-    if !has_known_habits && !has_never_committed {
+    if !has_never_committed {
         // The consumer has committed at least as often as its busiest partition has moved.
-        let inherited_ms = partitions.iter().filter_map(|(_, progress)| progress.inherited_patience_ms).min();
+        let inherited_ms = partitions.iter().filter_map(|(_, progress)| progress.inherited_patience_ms()).min();
         patience_ms = patience_ms.max(inherited_ms.unwrap_or(UNKNOWN_HABITS_MS));
     }
     let advanced = read.iter().filter(|(_, _, reading)| reading.since_ms < reading.advanced_ms);
