@@ -23,6 +23,8 @@ pub(super) struct Paces {
 pub struct Pace {
     moved_at: TimestampMs,
     longest_interval_ms: i64,
+    /// When that interval, or a similar one, last ended.
+    longest_at: TimestampMs,
     intervals: u8,
 }
 
@@ -37,7 +39,7 @@ impl Paces {
             pace.on_moved(at);
         } else if !self.is_loaded {
             let partitions = self.by_group.entry(group_id.clone()).or_default().entry(topic.clone()).or_default();
-            partitions.insert(*partition, Pace { moved_at: at, longest_interval_ms: 0, intervals: 0 });
+            partitions.insert(*partition, Pace { moved_at: at, longest_interval_ms: 0, longest_at: at, intervals: 0 });
         }
     }
 
@@ -66,10 +68,16 @@ impl Pace {
         (self.intervals >= 2).then_some(self.longest_interval_ms)
     }
 
-    /// A long interval fades within twice its length.
+    /// A long interval is remembered for four times its length, as the findings remember a wait.
     fn on_moved(&mut self, at: TimestampMs) {
         let interval_ms = at.value().saturating_sub(self.moved_at.value()).max(0);
-        self.longest_interval_ms = interval_ms.max(self.longest_interval_ms - interval_ms / 2);
+        if at.value().saturating_sub(self.longest_at.value()) / 4 > self.longest_interval_ms {
+            self.longest_interval_ms = 0;
+        }
+        if interval_ms >= self.longest_interval_ms / 2 {
+            self.longest_interval_ms = interval_ms.max(self.longest_interval_ms);
+            self.longest_at = at;
+        }
         self.intervals = self.intervals.saturating_add(1);
         self.moved_at = at;
     }
@@ -92,7 +100,8 @@ mod tests {
     #[test]
     fn a_long_interval_outlasts_a_burst_of_commits_and_then_fades() {
         assert_eq!(check([0, 600]), None);
-        assert_eq!(check([0, 600, 602, 604]), Some(598));
-        assert_eq!(check([0].into_iter().chain((600..2000).step_by(10))), Some(10));
+        assert_eq!(check([0, 600, 602, 604]), Some(600));
+        assert_eq!(check([0].into_iter().chain((600..3000).step_by(10))), Some(600));
+        assert_eq!(check([0].into_iter().chain((600..4000).step_by(10))), Some(10));
     }
 }
