@@ -190,7 +190,8 @@ impl Restrictions {
     /// Fails if no token can have both this issuer and `expected`.
     pub fn check_expected_issuer(&self, expected: &Setting) -> Result<(), ConfigError> {
         if self.issuer.as_ref().is_some_and(|issuer| *issuer != expected.value) {
-            return Err(ConfigError::new(ISSUER, format!("it differs from {}; remove one of them", expected.name)));
+            let remedy = "set listener.name.NAME.sasl.oauthbearer.expected.issuer to this listener's issuer";
+            return Err(ConfigError::new(ISSUER, format!("it differs from {}; {remedy}", expected.name)));
         }
         Ok(())
     }

@@ -130,6 +130,16 @@ fn a_restriction_of_strimzi_that_cannot_be_enforced_stops_the_start() {
     assert!(server_with_options(unsigned, r#"oauth.custom.claim.check="@.a""#).is_err());
 }
 
+#[test]
+fn a_listener_of_strimzi_can_have_an_issuer_of_its_own() {
+    let options = r#"oauth.jwks.endpoint.uri="http://127.0.0.1:1/keys" oauth.valid.issuer.uri="own""#;
+    let lines = format!("{STRIMZI}\nsasl.oauthbearer.expected.issuer=common");
+    let error = server_with_options(&lines, options).unwrap_err().to_string();
+    assert!(error.contains("set listener.name.NAME.sasl.oauthbearer.expected.issuer"), "{error}");
+    let lines = format!("{lines}\nlistener.name.client.sasl.oauthbearer.expected.issuer=own");
+    assert!(server_with_options(&lines, options).is_ok());
+}
+
 /// Answers one request with each response, and returns the URL and the requests.
 async fn http_server(responses: Vec<(u16, String)>) -> (String, task::JoinHandle<Vec<String>>) {
     let listener = net::bind("127.0.0.1", 0).await.unwrap();
