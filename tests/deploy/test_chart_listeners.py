@@ -68,6 +68,7 @@ def test_the_released_values_are_two_entries_of_the_list():
     (ACLS, "on which the chart's Jobs log in"),
     ({"listeners": [MUTUAL | {"clientCaSecretName": "clients"}]} | TLS, "needs trustBrokerCa"),
     ({"listeners": [MUTUAL]} | TLS | ACLS, "set tls.subject"),
+    ({"tls": {"secretName": "tls", "subject": "CN = vltava, O = Example"}}, "subject"),
     ({"listeners": [MUTUAL], "connect": {"enabled": True}} | TLS, "cannot log in with a certificate"),
     ({"listeners": [INTERNAL, CLOUD | DOMAIN], "external": {"enabled": True, "type": "LoadBalancer"} | DOMAIN},
      "external: the host vltava-0.a.example is taken by listeners[cloud]"),
@@ -84,11 +85,20 @@ def test_what_cannot_work_is_refused(values, message):
     assert done.returncode == 1 and message in done.stderr, done.stderr
 
 
+def notes(values):
+    return subprocess.run([HELM, "install", "vltava", CHART, "--dry-run=client", "--values=-"],
+                          input=json.dumps(values), capture_output=True, text=True, check=True).stdout
+
+
 def test_the_notes_warn_of_an_exposed_listener_without_a_login():
     values = TLS | SASL | {"listeners": [INTERNAL, CLOUD | {"authentication": "none"}]}
-    notes = subprocess.run([HELM, "install", "vltava", CHART, "--dry-run=client", "--values=-"],
-                           input=json.dumps(values), capture_output=True, text=True, check=True).stdout
-    assert re.findall(r"Port (\d+) is exposed without a login", notes) == ["9095"]
+    assert re.findall(r"Port (\d+) is exposed without a login", notes(values)) == ["9095"]
+
+
+def test_the_notes_warn_of_an_authority_that_can_make_a_super_user():
+    listener = MUTUAL | {"clientCaSecretName": "partner", "trustBrokerCa": True}
+    values = ACLS | {"tls": {"secretName": "tls", "subject": "CN=chart"}, "listeners": [listener]}
+    assert "The authority in partner can make a super user" in notes(values)
 
 
 def test_named_load_balancers_can_have_one_for_bootstrapping():

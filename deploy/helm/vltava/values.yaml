@@ -73,7 +73,8 @@ tls:
   # An entry of that Secret with both key and certificate, such as cert-manager's tls-combined.pem, to use in
   # place of tls.key and tls.crt.
   combinedKey: ""
-  # That certificate's subject, such as CN=vltava,O=Example, which becomes a super user. With ACLs, the Jobs need it
+  # That certificate's subject, as `openssl x509 -noout -subject -nameopt RFC2253` prints it, such as CN=vltava,O=Example.
+  # It becomes a super user on every listener, so no clientCaSecretName may issue it. With ACLs, the Jobs need it
   # unless an Internal listener has SCRAM. If `config` sets super.users, list it there too.
   subject: ""
 

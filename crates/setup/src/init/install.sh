@@ -18,7 +18,8 @@ node_id() { sed -n 's/^node\.id=//p' "$1"; }
 for file in $settings $last_settings; do
     if [ -e $file ] && [ -n "$(node_id $file)" ] && [ "$(node_id $file)" != "$(node_id server.properties)" ]; then
         refuse "These files are for node $(node_id server.properties), but $file is for node $(node_id $file)." \
-            "If the hosts were named in the wrong order, correct their ids in cluster.json, and run \`vltava init\`."
+            "If the hosts were named in the wrong order, correct their ids in cluster.json, and run \`vltava init\`." \
+            "If this host's broker was removed from the cluster, delete the directory $etc, and empty /var/lib/vltava."
     fi
 done
 
