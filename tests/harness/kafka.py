@@ -66,6 +66,7 @@ class KafkaNode(Broker):
         self.jars = jars
         self.cluster_id = CLUSTER_ID
         self.format_options: Sequence[str] = ()
+        self.start_options: Sequence[str] = ()
 
     def start(self) -> None:
         """Formats the log directory if it is new, starts the process and returns. Call on the main thread only."""
@@ -82,7 +83,8 @@ class KafkaNode(Broker):
         self.launch(file)
 
     def launch(self, file: Path) -> None:
-        command = java_command("kafka.Kafka", str(file), jvm_options=self.jvm_options, jars=self.jars)
+        command = java_command("kafka.Kafka", str(file), *self.start_options, jvm_options=self.jvm_options,
+                               jars=self.jars)
         with self.log_file.open("ab") as log:
             self.process = subprocess.Popen(
                 [*self.home.enter, *command],
