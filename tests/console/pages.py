@@ -62,14 +62,15 @@ def request(broker: Broker, path: str, body: object = None, **headers: str) -> t
         return error.code, error.read().decode()
 
 
-def wait_healthy(page: Page, broker: Broker) -> None:
-    """Waits until the badge says so, or warns only of this machine's own disk."""
+def wait_healthy(page: Page, broker: Broker, *tolerated: str) -> None:
+    """Waits until the badge says so, or counts only this machine's own disk and findings with a `tolerated` text."""
     def is_healthy() -> bool:
         status, text = broker.get("/api/findings", 60)
         if status != 200 or not (verdict := json.loads(text)["verdict"]):
             return False
         expected = verdict["summary"] if verdict["findings"] else "Healthy"
-        return (all("is nearly full" in finding["problem"] for finding in verdict["findings"])
+        texts = ["is nearly full", *tolerated]
+        return (all(any(text in finding["problem"] for text in texts) for finding in verdict["findings"])
                 and page.locator("a.health").text_content() == expected)
 
     wait_for("a healthy cluster", is_healthy, 90)

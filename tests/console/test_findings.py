@@ -103,6 +103,6 @@ def test_many_tabs_are_answered_while_a_broker_hangs(page, new_cluster):
     expect(page.get_by_role("main")).to_contain_text(re.compile(f"broker {victim.node_id} is (fenced|not reachable)"))
     expect(page.locator("a.health")).to_have_class(re.compile("warn|bad"))
     victim.resume()
-    wait_healthy(page, watcher)
+    wait_healthy(page, watcher, f"node {victim.node_id} stalled")
     watcher.pause()
     expect(page.locator("a.health")).to_have_text("No contact", timeout=25_000)
