@@ -210,7 +210,10 @@ def test_a_lost_quorum(tmp_path, lines):
     assert [row["log_end_offset"] for row in json.loads(shown.stdout)["partitions"]] == [None, None]
     for line, done in results.items():
         assert (done.stdout if line == "doctor" else done.stderr).count(LOST) == 1, done
-        assert done.returncode in (0, 1) and len(done.stderr.splitlines()) <= 3, done
+        # A healthy cluster gives these lines too.
+        ordinary = ("note: ", "to undo: ", "Nothing that matches")
+        complaints = [it for it in done.stderr.splitlines() if not it.startswith(ordinary)]
+        assert done.returncode in (0, 1) and len(complaints) <= 3, done
         if done.returncode == 0 or line == "doctor":
             assert isinstance(json.loads(done.stdout), list), done
     assert VIEWS <= {line for line, done in results.items() if done.returncode == 0}
