@@ -85,7 +85,7 @@ enum Command {
     Profile(commands::profile::Command),
     /// The hooks and the init container of the Helm chart.
     #[command(subcommand, hide = true)]
-    Kubernetes(kubernetes::Step),
+    Kubernetes(kubernetes::Command),
     /// Write a completion script for a shell to standard output.
     Completions { shell: clap_complete::Shell },
     /// Write man pages into a directory.
@@ -143,7 +143,7 @@ fn main() -> ExitCode {
         }
         Command::Client(command) => return run_client(async |console| commands::run(*command, console).await),
         Command::Profile(command) => return run_client(async |console| commands::profile::run(command, console).await),
-        Command::Kubernetes(step) => return run_client(async |console| kubernetes::run_step(step, console).await),
+        Command::Kubernetes(command) => return run_client(async |console| kubernetes::run(command, console).await),
         Command::Completions { shell } => {
             let mut script = vec![];
             let tools = help::tool_names().map(|name| clap::Command::new(name).about("Kafka's tool of this name"));
