@@ -122,15 +122,25 @@ async fn records_without_timestamps_roll_by_the_clock() {
     }
 }
 
-/// The test's runtime has one thread.
 #[tokio::test]
 async fn a_small_batch_overtakes_one_that_takes_long_to_decompress() {
     let (_broker, partition, _) = start(&[]).await;
     let [large, small] =
         [100 << 20, 100].map(|length| one_record(BatchBuilder::new().compression(Compression::Zstd), "key", length));
     let options = AppendOptions { origin: Origin::Client, acks: Acks::Leader, leader_epoch: None };
-    let (large, small) =
-        futures::join!(partition.append_from_client(&large, &options), partition.append_from_client(&small, &options));
+    let append_both = move || {
+        // The only blocking thread is occupied until the small batch has been validated.
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(1).build().unwrap();
+        let (release, occupied) = std::sync::mpsc::channel::<()>();
+        runtime.spawn_blocking(move || occupied.recv());
+        runtime.block_on(futures::future::join(partition.append_from_client(&large, &options), async {
+            let appended = partition.append_from_client(&small, &options).await;
+            drop(release);
+            appended
+        }))
+    };
+    let (large, small) = vltava_host::task::blocking(append_both).await;
     assert_eq!(small.expect("appended").base_offset, Offset(0));
     assert_eq!(large.expect("appended").base_offset, Offset(1));
 }
