@@ -105,10 +105,8 @@ impl Validator {
             "oauthbearer.secured.OAuthBearerValidatorCallbackHandler",
         ];
         check_handler_class(settings, &handlers)?;
-        let (name, audiences) = (settings.text(ISSUER), expected_audiences(settings));
-        for (setting, is_set, claim) in
-            [(ISSUER, name.is_some(), "issuer"), (AUDIENCE, !audiences.is_empty(), "audience")]
-        {
+        let (has_issuer, has_audience) = (settings.text(ISSUER).is_some(), !expected_audiences(settings).is_empty());
+        for (setting, is_set, claim) in [(ISSUER, has_issuer, "issuer"), (AUDIENCE, has_audience, "audience")] {
             let waiver = format!("sasl.oauthbearer.allow.unverified.{claim}");
             if !settings.flag(&waiver)? && !is_set {
                 let problem = format!(
@@ -117,30 +115,18 @@ impl Validator {
                 return Err(ConfigError::new(setting, problem));
             }
         }
-        ring_provider::install();
         let options = strimzi::Options::new(jaas);
         let restrictions = options.restrictions(false)?;
-        if let Some(expected) = settings.get(ISSUER) {
-            restrictions.check_expected_issuer(&expected)?;
-        }
         let mut keys = KeyCache::new(url, Endpoint::new(url, settings, jaas)?, settings)?;
         keys.max_age = options.seconds(KEY_EXPIRY)?;
         options.warn_of_unused(false);
         let claim = settings.text("sasl.oauthbearer.sub.claim.name").unwrap_or_else(|| "sub".to_owned());
-        Ok(Self {
-            trust: Trust::Issuer(Box::new(Issuer { name, audiences, keys })),
-            restrictions,
-            user_name: UserName::Claim(claim),
-            clock_skew_ms: clock_skew_ms(settings)?,
-        })
+        Self::with_keys(keys, restrictions, UserName::Claim(claim), settings)
     }
 
     fn of_strimzi(settings: &Settings<'_>, jaas: Option<&JaasContext>) -> Result<Self, ConfigError> {
         let options = strimzi::Options::new(jaas);
         let restrictions = options.restrictions(true)?;
-        if let Some(expected) = settings.get(ISSUER) {
-            restrictions.check_expected_issuer(&expected)?;
-        }
         let missing = || ConfigError::new(strimzi::JWKS_URI, "Strimzi's handler needs the issuer's keys from this URL");
         let url = options.get(strimzi::JWKS_URI).ok_or_else(missing)?;
         let endpoint = Endpoint::with_tls_options(&url, settings, &|name| options.raw(&format!("oauth.{name}")))?;
@@ -152,7 +138,19 @@ impl Validator {
         if let Some(unused) = settings.get(JWKS_URL) {
             warn!("{} has no effect on a listener with Strimzi's handler, as in Kafka", unused.name);
         }
-        // Strimzi ignores these two, but an operator who has set them relies on them.
+        Self::with_keys(keys, restrictions, user_name, settings)
+    }
+
+    fn with_keys(
+        keys: KeyCache,
+        restrictions: Restrictions,
+        user_name: UserName,
+        settings: &Settings<'_>,
+    ) -> Result<Self, ConfigError> {
+        if let Some(expected) = settings.get(ISSUER) {
+            restrictions.check_expected_issuer(&expected)?;
+        }
+        // Strimzi's handler ignores these two, but an operator who has set them relies on them.
         let (name, audiences) = (settings.text(ISSUER), expected_audiences(settings));
         ring_provider::install();
         Ok(Self {
