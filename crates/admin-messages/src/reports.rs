@@ -86,11 +86,14 @@ pub struct Problem {
     /// The commands that `fix` introduces: the arguments of `vltava`, without those of the connection.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub commands: Vec<Vec<String>>,
+    /// Set if other nodes see the same trouble. The doctor shows one note for each cause.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shared_cause: Option<String>,
 }
 
 impl Problem {
     pub fn warning(text: impl Into<String>, fix: impl Into<String>) -> Self {
-        Self { is_critical: false, text: text.into(), fix: fix.into(), commands: vec![] }
+        Self { text: text.into(), fix: fix.into(), ..Self::default() }
     }
 
     pub fn critical(text: impl Into<String>, fix: impl Into<String>) -> Self {

@@ -48,6 +48,8 @@ pub struct Finding {
     pub is_summary: bool,
     /// Only the event of the beginning names it.
     pub transactional_id: Option<String>,
+    /// Set if other nodes see the same trouble. It is equal on all of them.
+    pub shared_cause: Option<String>,
 }
 
 impl Finding {
@@ -65,6 +67,7 @@ impl Finding {
             event_text: None,
             is_summary: false,
             transactional_id: None,
+            shared_cause: None,
         }
     }
 

@@ -83,6 +83,7 @@ impl Ongoing {
                 let text = printable(&format!("reports that {}", finding.text));
                 problems.push(Problem {
                     commands: finding.commands.clone(),
+                    shared_cause: finding.shared_cause.clone(),
                     ..Problem::warning(text, printable(&finding.fix))
                 });
             }

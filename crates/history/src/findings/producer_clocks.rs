@@ -64,7 +64,9 @@ fn blame(client: &Client, ahead: &Ahead<'_>) -> Option<Finding> {
     );
     let fix = "Correct the clock of its host, or the timestamps that it sets or copies. They delay retention, and mislead \
                searches by time and stream windows. The topic's message.timestamp.after.max.ms rejects such records.";
-    let finding = Finding::new(CLOCK_AHEAD, ahead.writer.clone(), text, fix);
+    let mut finding = Finding::new(CLOCK_AHEAD, ahead.writer.clone(), text, fix);
+    // Every leader that the client writes to sees its clock.
+    finding.shared_cause = Some(format!("the clock of {client}"));
     Some(finding.with_detail("ahead_ms", ahead.by_ms).with_detail(WRITER, client))
 }
 

@@ -44,16 +44,14 @@ fn may_share_cluster(one: &Server, other: &Server) -> bool {
 
 pub fn problems(facts: &Facts) -> Vec<Finding> {
     let mut findings = vec![];
-    let mut clocks = BTreeSet::new();
+    let mut shown_causes = BTreeSet::new();
     for (id, node) in nodes(facts) {
         for problem in &node.report.problems {
             let severity = if problem.is_critical { Severity::Critical } else { Severity::Warning };
             findings.push(Finding::new(severity, Check::Nodes, format!("node {id} {}", problem.text), &problem.fix));
         }
         for note in &node.report.client_notes {
-            // Every leader that a client writes to sees its clock.
-            let clock = note.text.strip_prefix("reports that the clock of ").and_then(|rest| rest.rsplit_once(" is "));
-            if clock.is_some_and(|(client, _)| !clocks.insert(client)) {
+            if note.shared_cause.as_ref().is_some_and(|cause| !shown_causes.insert(cause)) {
                 continue;
             }
             let finding = Finding::new(Severity::Note, Check::Nodes, format!("node {id} {}", note.text), &note.fix);
@@ -116,7 +114,7 @@ pub fn nodes(facts: &Facts) -> BTreeMap<i32, &NodeReport> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::reports::Report;
+    use crate::reports::{Problem, Report};
 
     fn server(node_id: i32, registered: &[i32], clock_ahead_ms: i64) -> Server {
         let registered_incarnations = registered.iter().map(i32::to_string).collect();
@@ -144,6 +142,18 @@ mod tests {
         let mut node = server(1, &[1], 0);
         node.report.as_mut().unwrap().report.unready = Some("it is shutting down".to_owned());
         assert_eq!(check(super::super::diagnose, vec![node]), "node 1 is not ready: it is shutting down");
+    }
+
+    #[test]
+    fn a_cause_that_several_nodes_see_gets_one_note() {
+        let with_note = |(id, cause): (i32, Option<&str>)| {
+            let mut node = server(id, &[], 0);
+            let note = Problem { shared_cause: cause.map(str::to_owned), ..Problem::warning("sees it;", "") };
+            node.report.as_mut().unwrap().report.client_notes.push(note);
+            node
+        };
+        let servers = (1..).zip([Some("a"), Some("a"), Some("b"), None, None]).map(with_note).collect();
+        assert_eq!(check(problems, servers), "node 1 sees it;node 3 sees it;node 4 sees it;node 5 sees it;");
     }
 
     #[test]
