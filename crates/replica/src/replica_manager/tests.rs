@@ -124,9 +124,11 @@ async fn failover_keeps_committed_records_and_truncates_the_old_leaders_tail() {
     let leader = cluster.leader(id).await;
     produce(&leader, &["a", "b"]).await.expect("all are in sync");
     // No follower gets this record, because their streams are closed before the append.
-    cluster.broker(2).manager.fetchers.stop();
-    cluster.broker(3).manager.fetchers.stop();
-    tokio::time::sleep(Duration::from_millis(50)).await;
+    for follower in [2, 3] {
+        let replica = cluster.replica(follower, id).await;
+        replica.follow(None, replica.leadership().leader_epoch);
+        cluster.broker(follower).manager.fetchers.stop();
+    }
     append(&leader, Acks::Leader, &batch(&["lost"])).expect("this broker leads");
     drop(leader);
     cluster.kill_and_fence(1).await;
@@ -266,7 +268,7 @@ async fn a_diverged_fetcher_gets_the_diverging_epoch_and_no_records() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_applies_a_smaller_isr_and_a_larger_min_isr_together() {
     for is_removed_by_leader in [true, false] {
-        let mut cluster = Cluster::start(2, &["replica.lag.time.max.ms=300"]).await;
+        let mut cluster = Cluster::start(2, &[]).await;
         let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &[]));
         let leader = cluster.leader(id).await;
         produce(&leader, &["a"]).await.expect("both are in sync");
@@ -275,6 +277,7 @@ async fn a_leader_applies_a_smaller_isr_and_a_larger_min_isr_together() {
         cluster.kill(2).await;
         let appended = append(&leader, Acks::All, &batch(&["b"])).expect("the leader has not seen the new minimum");
         if is_removed_by_leader {
+            cluster.shorten_lag_time(&leader);
             until("the change is accepted", || cluster.broker(1).manager.isr_changes().shrinks == 1).await;
         } else {
             cluster.quorum.fence(BrokerId(2));
@@ -294,7 +297,7 @@ async fn a_leader_applies_a_smaller_isr_and_a_larger_min_isr_together() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unanswered_isr_change_is_retried() {
-    let mut cluster = Cluster::start(2, &["replica.lag.time.max.ms=300"]).await;
+    let mut cluster = Cluster::start(2, &[]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &[]));
     let leader = cluster.leader(id).await;
     produce(&leader, &["a"]).await.expect("both are in sync");
@@ -302,8 +305,9 @@ async fn an_unanswered_isr_change_is_retried() {
     cluster.kill(2).await;
     let appended = append(&leader, Acks::All, &batch(&["b"])).expect("the replica is the leader");
     let mut wait = std::pin::pin!(leader.wait_for_acks(Acks::All, &appended));
+    cluster.shorten_lag_time(&leader);
     // The leader wants to remove broker 2 from the ISR, but the controller has not accepted that.
-    assert!(tokio::time::timeout(Duration::from_millis(800), &mut wait).await.is_err());
+    assert!(tokio::time::timeout(Duration::from_millis(1200), &mut wait).await.is_err());
     cluster.broker(1).link.reconnect();
     assert_eq!(wait.await, Ok(()));
     assert_eq!(cluster.image_of(id).isr, [BrokerId(1)]);
@@ -470,12 +474,13 @@ impl<T> FlattenOk<T> for Option<Result<T, ErrorCode>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dead_followers_leave_the_isr_and_rejoin_after_a_restart() {
-    let mut cluster = Cluster::start(3, &["replica.lag.time.max.ms=300"]).await;
+    let mut cluster = Cluster::start(3, &[]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1, 2, 3]], &[MIN_ISR_2]));
     let leader = cluster.leader(id).await;
     produce(&leader, &["a"]).await.expect("all are in sync");
     cluster.kill(3).await;
     // The controller has not fenced broker 3, so the leader must detect its lag.
+    cluster.shorten_lag_time(&leader);
     produce(&leader, &["b"]).await.expect("two replicas are enough once the third has left the isr");
     cluster.until_isr(id, &[1, 2]).await;
     cluster.start_broker(3).await;
@@ -734,13 +739,14 @@ async fn the_low_watermark_advances_once_every_live_replica_has_checkpointed_the
 /// replica in the ELR.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_low_watermark_waits_for_an_eligible_replica_that_the_leader_removed_from_the_isr() {
-    let mut cluster = Cluster::start(2, &["replica.lag.time.max.ms=300"]).await;
+    let mut cluster = Cluster::start(2, &[]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &[MIN_ISR_2]));
     let leader = cluster.leader(id).await;
     produce(&leader, &["a"]).await.expect("both are in sync");
     cluster.broker(1).link.delay_images();
     cluster.kill(2).await;
     append(&leader, Acks::Leader, &batch(&["b"])).expect("the replica is the leader");
+    cluster.shorten_lag_time(&leader);
     until("the change is accepted", || cluster.broker(1).manager.isr_changes().shrinks == 1).await;
     assert_eq!(cluster.image_of(id).eligible_leader_replicas, [BrokerId(2)]);
     cluster.broker(1).link.reconnect();

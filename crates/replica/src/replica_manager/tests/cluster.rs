@@ -381,6 +381,13 @@ impl Cluster {
             .call(&ControllerRequest::AlterPartitionReassignments { partitions, allow_replication_factor_change });
     }
 
+    /// Makes a leader on broker 1 give up soon on followers that lag. A short time from the start would hit the setup too.
+    pub(super) fn shorten_lag_time(&self, leader: &Arc<Partition>) {
+        let mut config = self.broker(1).manager.broker.partition_config(&self.quorum.image(), leader.id().topic_id);
+        Arc::make_mut(&mut config).replication.lag_time_max_ms = 300;
+        leader.on_config(config);
+    }
+
     pub(super) fn image_of(&self, id: TopicPartition) -> PartitionImage {
         let image = self.quorum.image();
         PartitionImage::clone(image.partition(id.topic_id, id.partition).expect("the partition exists"))
