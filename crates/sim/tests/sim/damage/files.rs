@@ -18,6 +18,10 @@ pub const JOURNALS: &str = "journals";
 pub const JOURNAL_DIR_KINDS: [&str; 5] =
     [JOURNALS, "journal-directory", "journal-elsewhere", "journal-link", "live-journals-with-ends"];
 
+/// The kinds that include the segments of partitions.
+pub const SEGMENT_KINDS: [&str; 7] =
+    [WHOLE_DISK, "partitions", "one-partition", "segments", "first-segment", "second-segment", "last-segment"];
+
 /// What a case can damage. It damages all files of the kind, in every partition.
 pub const KINDS: &[&str] = &[
     WHOLE_DISK,

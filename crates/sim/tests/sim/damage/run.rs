@@ -13,7 +13,7 @@ use crate::damage::SECOND;
 use crate::damage::audit::{Served, check_equal, check_ready, has_continued, read_replicas};
 use crate::damage::cases::{Case, Gap, Layout, Order, Stop};
 use crate::damage::clients::{self, TRANSACTIONS, World};
-use crate::damage::files::{Damage, Files, JOURNAL_DIR_KINDS, JOURNALS, METADATA, WHOLE_DISK};
+use crate::damage::files::{Damage, Files, JOURNAL_DIR_KINDS, JOURNALS, METADATA, SEGMENT_KINDS, WHOLE_DISK};
 
 pub const BROKERS: [i32; 3] = [1, 2, 3];
 const CONTROLLER: i32 = 4;
@@ -74,7 +74,9 @@ pub fn run(case: Case) -> Outcome {
     let served = run.wait_for("the clients do not finish", |_| served.take().ok_or_else(String::new));
     run.audit(&served);
     read_replicas(run.cluster.view(victim).unwrap().broker().unwrap());
-    let rolled_back = run.continued.iter().filter(|_| matches!(case.damage, Damage::EarlierRun | Damage::SameRun));
+    let has_old_segments =
+        SEGMENT_KINDS.contains(&case.kind) && matches!(case.damage, Damage::EarlierRun | Damage::SameRun);
+    let rolled_back = run.continued.iter().filter(|_| has_old_segments);
     let rolled_back = Vec::from_iter(rolled_back.map(|(topic, index)| format!("{topic}-{index}")));
     run.wait_for("the replicas differ", |run| check_equal(&run.cluster, &run.world, victim, &rolled_back));
     run.outcome
