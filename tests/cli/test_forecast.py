@@ -101,7 +101,7 @@ def test_a_retention_without_its_unit_is_announced_with_what_it_deletes(own, she
 
 def test_an_odd_retention_is_announced_before_there_are_records(shell, tmp_path):
     assert "topic slip will keep records for only 30ms" in shell.run("topics create slip -c retention.ms=30").stderr
-    for index, rest in enumerate(["1h", "30 -c cleanup.policy=compact", "-1"]):
+    for index, rest in enumerate(["1h", "30 -c cleanup.policy=compact", "-1", "45s", "100000000"]):
         assert shell.run(f"topics create meant{index} -c retention.ms={rest}").stderr == f"created meant{index}\n"
 
     shell.run("configs set topic meant2 segment.bytes=64MiB")
@@ -185,6 +185,11 @@ def test_purges_resets_and_deletions_are_counted_and_undone(own, shell):
     undo(said)
     assert committed(own, "workers") == [1, 6]
 
+    said = shell.run("groups reset workers --to earliest --execute").stderr
+    assert numbers(r"reread (\d+) records", said) == [7]
+    undo(said)
+    assert committed(own, "workers") == [1, 6]
+
     for line in ("groups delete workers", "topics delete work", "topics grow work -p 3"):
         assert shell.run(f"{line} --dry-run").stdout == ""
     assert len(own.topic("work")) == 2
@@ -198,6 +203,21 @@ def test_purges_resets_and_deletions_are_counted_and_undone(own, shell):
     shell.run("produce work x")
     said = shell.run("topics delete work").stderr
     assert "all 13 records" in said and "in use" not in said
+
+
+def test_a_reset_of_a_stream_application_names_what_no_undo_restores(own, shell):
+    for topic in ("clicks", "views", "app-counts-changelog"):
+        create_topic(own, topic)
+        produce(own, topic, [{"value": "x"}] * 5)
+    commit(own, "app", "clicks", [2])
+    line = "streams reset app -t clicks -t views --to latest"
+    dry = shell.run(f"{line} --dry-run").stderr
+    said = shell.run(f"{line} --execute").stderr
+    for effect in ("app-counts-changelog will lose all 5 records", "group app will skip 3 unread records",
+                   "no undo restores topic app-counts-changelog, the partitions in which group app has no offset"):
+        assert effect in dry and effect in said
+    undo(said)
+    assert committed(own, "app") == [2, 5]
 
 
 @pytest.mark.long
@@ -262,7 +282,8 @@ def test_the_clients_that_an_acl_locks_out_are_named(make_cluster, tmp_path):
     producer = Producer(settings | {"client.id": "shop"})
     wait_for("a write", lambda: not write(producer, "orders"))
     assert "warning" not in admin.run("acls deny bob write --topic orders").stderr
-    for line in ("acls deny * write --topic orders", "acls delete --principal alice --operation write"):
+    for line in ("acls deny * write --topic orders", "acls deny alice describe --topic orders",
+                 "acls delete --principal alice --operation write"):
         said = admin.run(line).stderr
         assert 'client "shop" (alice at 127.0.0.1) will no longer write to topic orders' in said
         wait_for("the denial", lambda: write(Producer(settings), "orders") == "TOPIC_AUTHORIZATION_FAILED")
@@ -277,9 +298,13 @@ def test_the_clients_that_an_acl_locks_out_are_named(make_cluster, tmp_path):
             "acls delete --group billing --dry-run").stderr
 
     admin.run("acls allow alice write --transactional-id pay --prefix")
+    assert "warning" not in admin.run("acls delete --transactional-id pay --prefix --dry-run").stderr
+    Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": "pay-1",
+              **cluster.access("admin").librdkafka()}).init_transactions(60)
+    assert "transactional id pay-1" in admin.run("acls deny alice write --transactional-id * --dry-run").stderr
     before = admin.rows("acls list")
     said = admin.run("acls delete --principal alice").stderr
-    assert '"shop" (alice at 127.0.0.1)' in said and "no longer be allowed to use transactional id pay" in said
+    assert '"shop" (alice at 127.0.0.1)' in said and "no longer be allowed to use transactional id pay-1" in said
     undo(said)
     wait_for("all the ACLs", lambda: admin.rows("acls list") == before)
 
@@ -288,6 +313,10 @@ def test_the_clients_that_an_acl_locks_out_are_named(make_cluster, tmp_path):
     bob = shell_of(cluster, "bob", tmp_path)
     wait_for("the right", lambda: "keys" in bob.run("topics grow orders -p 2 --dry-run", None).stderr)
     assert not re.search(r"bob.*Fetch|Fetch.*bob", cluster.brokers[0].log_text())
+    admin.run("acls allow bob delete --topic spare")
+    admin.run("topics create spare")
+    wait_for("the right", lambda: bob.run("topics delete spare --dry-run", None).returncode == 0)
+    assert not re.search(r"bob.*DescribeConfigs|DescribeConfigs.*bob", cluster.brokers[0].log_text())
 
     # The command does not know its own principal, because it logs in with a certificate.
     admin.run("acls allow alice alter --cluster")

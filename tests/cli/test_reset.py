@@ -26,12 +26,13 @@ def test_one_bad_record_is_skipped(shell):
     assert offsets(shell, "skipping") == [2, 2, 2]
     for options, expected, warning in [
         ("--partition 1 --to +1", [2, 3, 2], "skip 1 unread record in 1 partition"),
-        ("--topic reset-a:0,2 --shift-by -1", [1, 3, 1], ""),
+        ("--topic reset-a:0,2 --shift-by -1", [1, 3, 1], "reread 2 records in 2 partitions"),
         ("--topic reset-a --partition 2 --to 4", [1, 3, 4], "skip 3 unread records in 1 partition"),
         ("--to +1", [2, 4, 5], "skip 3 unread records in 3 partitions"),
         ("-p 2 --to +1", [2, 4, 5], "no offset moves, because the log has no record in that direction"),
-        ("--topic reset-a:0 --topic reset-a:1 --to 1", [1, 1, 5], ""),
-        ("--to -1h", [0, 0, 0], ""),
+        ("--topic reset-a:0 --topic reset-a:1 --to 1", [1, 1, 5], "reread 4 records in 2 partitions"),
+        ("--to -1h", [0, 0, 0], "reread 7 records in 3 partitions"),
+        ("--to earliest", [0, 0, 0], ""),
         ("-p 0,1 --to latest", [5, 5, 0], "skip 10 unread records in 2 partitions"),
     ]:
         said = shell.run(f"groups reset skipping {options} --execute").stderr

@@ -24,6 +24,7 @@ use vltava_client::admin::{ConfigChange, ConfigResourceType, QuotaEntity};
 use vltava_security::sasl::ScramMechanism;
 
 use crate::events::printable;
+use crate::failures::some_of;
 use crate::reset;
 pub use facts::{Caller, Facts};
 pub use gather::gather;
@@ -87,6 +88,8 @@ pub struct Forecast {
     pub effects: Vec<Effect>,
     /// The commands that take back all the changes, as far as that is possible. None unless they take back a harmful one.
     pub undo: Vec<Command>,
+    /// What those commands do not take back.
+    pub lasting: Vec<String>,
     /// What could not be found out.
     pub gaps: Vec<String>,
     /// Not even the topics and configs are known, so a change without effects may still be harmful.
@@ -124,12 +127,14 @@ pub fn forecast(changes: &[Change], facts: &Facts) -> Forecast {
     effects.extend(quotas::effects(changes, facts));
     effects.sort_by_key(|effect| !effect.locks_out_caller);
     let harmful = BTreeSet::from_iter(effects.iter().flat_map(|effect| &effect.causes));
-    let mut undo = vec![];
+    let (mut undo, mut lasting) = (vec![], vec![]);
     if harmful.into_iter().any(|index| !undo::commands(&changes[*index], facts).is_empty()) {
         undo.extend(changes.iter().rev().flat_map(|change| undo::commands(change, facts)));
+        lasting.extend(changes.iter().filter_map(|change| undo::lasting(change, facts)).map(|it| printable(&it)));
+        lasting.dedup();
     }
     let gaps = facts.gaps.iter().map(|gap| printable(gap)).collect();
-    Forecast { effects, undo, gaps, has_failed: facts.has_failed }
+    Forecast { effects, undo, lasting, gaps, has_failed: facts.has_failed }
 }
 
 impl Forecast {
@@ -140,6 +145,9 @@ impl Forecast {
         let more = self.effects.len() - shown.len();
         if more > 0 {
             shown.push(format!("and {}", counted(more as i64, "more effect")));
+        }
+        if !self.lasting.is_empty() {
+            shown.push(format!("no undo restores {}", some_of(&self.lasting)));
         }
         shown
     }
@@ -152,6 +160,11 @@ impl Forecast {
 }
 
 impl Effect {
+    /// Why `apply` refuses the change, if it does.
+    pub(crate) fn obstacle(&self) -> Option<String> {
+        self.locks_out_caller.then(|| format!("{}, so you could not undo it", self.text))
+    }
+
     fn new(causes: &[usize], text: String) -> Self {
         Self { text: printable(&text), causes: causes.to_vec(), locks_out_caller: false }
     }

@@ -9,6 +9,7 @@ use super::execution::validate_stage;
 use super::plan::plan;
 use super::requests::has_denial;
 use super::state::State;
+use crate::forecast::{Effect, Forecast};
 
 #[derive(Default)]
 #[non_exhaustive]
@@ -26,10 +27,13 @@ pub async fn check(
     mut desired: Desired,
     state: &State,
     prune: bool,
+    forecast: &Forecast,
 ) -> anyhow::Result<Checked> {
     assume_secrets(&mut desired, state);
     let plan = plan(&desired, state, prune);
     let mut checked = Checked { refusals: plan.refusals(true), is_partial: false };
+    let lockouts = forecast.effects.iter().filter_map(Effect::obstacle);
+    checked.refusals.extend(lockouts.map(|obstacle| format!("cannot apply the files: {obstacle}")));
     if !checked.refusals.is_empty() {
         return Ok(checked);
     }

@@ -19,9 +19,9 @@ impl Plan {
         let judged = self.steps.iter_mut().filter_map(|step| Some((change(step)?, step)));
         let (changes, mut steps): (Vec<_>, Vec<_>) = judged.unzip();
         let forecast = forecast::forecast(&changes, facts);
-        for effect in forecast.effects.iter().filter(|effect| effect.locks_out_caller) {
-            if let Some(last) = effect.causes.last() {
-                steps[*last].obstacle.get_or_insert_with(|| format!("{}, so you could not undo it", effect.text));
+        for effect in &forecast.effects {
+            if let Some((obstacle, last)) = effect.obstacle().zip(effect.causes.last()) {
+                steps[*last].obstacle.get_or_insert(obstacle);
             }
         }
         forecast

@@ -1,9 +1,9 @@
 //! Which connected clients lose a right that they use, or their login.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use vltava_acl::{AclFilter, Operation, PatternFilter, Requester, Resource, ResourceType};
+use vltava_acl::{AclFilter, AclSet, Operation, PatternFilter, Requester, Resource};
 
 use super::facts::{Facts, name_clients, or_unspecified, principal};
 use super::{Change, Effect, causes};
@@ -11,29 +11,25 @@ use crate::clients::Client;
 
 pub fn of_acls(changes: &[Change], facts: &Facts) -> Vec<Effect> {
     let Some((authorizer, before)) = &facts.access else { return vec![] };
-    let (mut after, mut transactional_ids) = (before.clone(), BTreeSet::new());
+    let mut after = before.clone();
     for change in changes {
-        if let Change::AddAcl(acl) | Change::RemoveAcl(acl) = change
-            && acl.resource_type == ResourceType::TransactionalId
-        {
-            transactional_ids.insert(acl.resource_name.as_str());
-        }
         match change {
             Change::AddAcl(acl) => _ = after.insert(acl.clone()),
             Change::RemoveAcl(acl) => _ = after.remove(acl),
             _ => {}
         }
     }
-    let loses = |principal: &str, address: Option<IpAddr>, operation: Operation, resource: Resource<'_>| {
+    let loses = |principal: &str, address: Option<IpAddr>, needed: &[Operation], resource: Resource<'_>| {
         let requester = Requester { principal, address: or_unspecified(address) };
-        authorizer.decide(before, requester, operation, resource).is_allowed()
-            && !authorizer.decide(&after, requester, operation, resource).is_allowed()
+        let allow =
+            |acls: &AclSet| needed.iter().all(|it| authorizer.decide(acls, requester, *it, resource).is_allowed());
+        allow(before) && !allow(&after)
     };
     let mut effects = vec![];
 
     let callers = facts.possible_callers();
     if let Some((caller, _)) = callers.first()
-        && callers.iter().all(|(principal, address)| loses(principal, *address, Operation::Alter, Resource::CLUSTER))
+        && callers.iter().all(|(principal, address)| loses(principal, *address, &[Operation::Alter], Resource::CLUSTER))
     {
         let text = format!("you ({caller}) will no longer change ACLs, which needs ALTER on the cluster");
         effects.push(Effect::lockout(&changes_of(changes, Resource::CLUSTER), text));
@@ -49,11 +45,11 @@ pub fn of_acls(changes: &[Change], facts: &Facts) -> Vec<Effect> {
         uses.extend(client.reads.iter().map(|name| ("read topic", Operation::Read, Resource::topic(name))));
         if !client.writes.is_empty() {
             // A broker does not say which transactional id a producer has.
-            let ids = transactional_ids.iter().map(|id| Resource::transactional_id(id));
+            let ids = facts.transactional_ids.iter().map(|id| Resource::transactional_id(id));
             uses.extend(ids.map(|id| ("be allowed to use transactional id", Operation::Write, id)));
         }
         for (action, operation, resource) in uses {
-            if loses(&principal, address, operation, resource) {
+            if loses(&principal, address, &[operation, Operation::Describe], resource) {
                 denied.entry((resource.name, action)).or_insert((resource, vec![])).1.push(client);
             }
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::Range;
 
-use vltava_acl::{AclSet, Authorizer};
+use vltava_acl::{AclSet, Authorizer, Operation};
 use vltava_client::admin::{EARLIEST, LATEST, QuotaEntity};
 use vltava_security::sasl::ScramMechanism;
 
@@ -34,6 +34,8 @@ pub struct Facts {
     pub(super) idle_groups: BTreeMap<String, IdleGroup>,
     /// The client ids and addresses of the members of the groups whose ACLs change.
     pub(super) members: BTreeMap<String, BTreeSet<(String, String)>>,
+    /// Those that a producer has initialized, and whose ACLs change.
+    pub(super) transactional_ids: Vec<String>,
     /// Those that are connected. Apache Kafka does not list them.
     pub(super) clients: Option<Vec<Client>>,
     pub(super) access: Option<(Authorizer, AclSet)>,
@@ -56,8 +58,8 @@ pub(super) struct Topic {
     pub has_keys: Option<bool>,
     /// In bytes, from the same sample.
     pub largest_batch: Option<i64>,
-    /// The caller may take a sample.
-    pub is_readable: bool,
+    /// The caller's operations on it, as a bit field.
+    pub rights: i32,
 }
 
 #[derive(Default)]
@@ -107,6 +109,12 @@ impl Facts {
     fn may_be_caller(&self, client: &Client) -> bool {
         client.client_id == self.caller.client_id
             && self.caller.principal.as_ref().is_none_or(|known| *known == principal(client))
+    }
+}
+
+impl Topic {
+    pub fn allows(&self, operation: Operation) -> bool {
+        self.rights & Operation::bit_field([operation]) != 0
     }
 }
 

@@ -158,9 +158,8 @@ impl Round<'_> {
                 let (replicas, in_sync_replicas) = (it.replica_nodes.len(), it.isr_nodes.len());
                 (it.partition_index, Log { leader: it.leader_id, replicas, in_sync_replicas, ..Log::default() })
             });
-            let is_readable = topic.topic_authorized_operations & Operation::bit_field([Operation::Read]) != 0;
-            topics
-                .insert(topic_name(topic).to_owned(), Topic { logs: logs.collect(), is_readable, ..Topic::default() });
+            let rights = topic.topic_authorized_operations;
+            topics.insert(topic_name(topic).to_owned(), Topic { logs: logs.collect(), rights, ..Topic::default() });
         }
         Ok(topics)
     }

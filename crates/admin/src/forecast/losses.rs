@@ -113,12 +113,12 @@ pub fn of_groups(changes: &[Change], facts: &Facts) -> Vec<Effect> {
         match change {
             Change::Reset { group, plan } => {
                 let skipped = plan.values().filter_map(|it| Some(length(it.old?.max(it.start)..it.new)));
-                let skipped = Vec::from_iter(skipped.filter(|count| *count > 0));
-                if !skipped.is_empty() {
-                    let records = counted(skipped.iter().sum(), "unread record");
-                    let partitions = counted(skipped.len() as i64, "partition");
-                    effects.push(Effect::new(&[index], format!("group {group} will skip {records} in {partitions}")));
-                }
+                let repeated = plan.values().filter_map(|it| Some(length(it.new..it.old?.min(it.end))));
+                let texts = [
+                    in_partitions(skipped, "unread record").map(|records| format!("group {group} will skip {records}")),
+                    in_partitions(repeated, "record").map(|records| format!("group {group} will reread {records}")),
+                ];
+                effects.extend(texts.into_iter().flatten().map(|text| Effect::new(&[index], text)));
             }
             Change::DeleteGroup(name) => {
                 let Some(group) = facts.idle_groups.get(name) else { continue };
@@ -137,6 +137,13 @@ pub fn of_groups(changes: &[Change], facts: &Facts) -> Vec<Effect> {
         }
     }
     effects
+}
+
+/// Sums a count for each partition. `None` if all are zero.
+fn in_partitions(counts: impl Iterator<Item = i64>, noun: &str) -> Option<String> {
+    let counts = Vec::from_iter(counts.filter(|count| *count > 0));
+    let (records, partitions) = (counted(counts.iter().sum(), noun), counted(counts.len() as i64, "partition"));
+    (!counts.is_empty()).then(|| format!("{records} in {partitions}"))
 }
 
 /// The new grace period of the object store, if it is shorter on any broker.

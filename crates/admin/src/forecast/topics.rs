@@ -11,7 +11,7 @@ use crate::retention::scale;
 use crate::units::{duration, size};
 
 const MINUTE_MS: i64 = 60_000;
-const WEEK_MS: i64 = 7 * 24 * 60 * MINUTE_MS;
+const DAY_MS: i64 = 24 * 60 * MINUTE_MS;
 
 pub fn effects(changes: &[Change], facts: &Facts, after: &Configs) -> Vec<Effect> {
     let mut effects = vec![];
@@ -52,9 +52,11 @@ fn creation(name: &str, configs: &[(String, String)]) -> Option<String> {
     odd_retention(name, value("retention.ms")?.parse().ok()?)
 }
 
-/// An intended retention is a whole number of minutes. A number that was meant as days or seconds rarely is.
+/// An intended retention has whole minutes, or whole seconds if it is short. A number that was meant as days or seconds
+/// rarely has.
 fn odd_retention(name: &str, ms: i64) -> Option<String> {
-    let is_odd = (0..WEEK_MS).contains(&ms) && (ms == 0 || ms % MINUTE_MS != 0);
+    let unit_ms = if ms < 5 * MINUTE_MS { 1000 } else { MINUTE_MS };
+    let is_odd = (0..DAY_MS).contains(&ms) && (ms == 0 || ms % unit_ms != 0);
     is_odd.then(|| format!("topic {name} will keep records for only {}", duration(ms.unsigned_abs())))
 }
 

@@ -60,6 +60,19 @@ pub fn commands(change: &Change, facts: &Facts) -> Vec<Command> {
     }
 }
 
+/// What stays changed after the [`commands`].
+pub fn lasting(change: &Change, facts: &Facts) -> Option<String> {
+    match change {
+        Change::DeleteTopic(name) if commands(change, facts).is_empty() => Some(format!("topic {name}")),
+        Change::Partitions { topic, .. } => Some(format!("the number of partitions of topic {topic}")),
+        Change::DeleteCredential { user, .. } => Some(format!("the password of {user}")),
+        Change::Reset { group, plan } if plan.values().any(|change| change.old.is_none()) => {
+            Some(format!("the partitions in which group {group} has no offset yet"))
+        }
+        _ => None,
+    }
+}
+
 /// An old secret is unknown, and records that were only in the object store do not come back.
 fn of_configs(kind: ConfigResourceType, name: &str, changes: &[ConfigChange], facts: &Facts) -> Vec<Command> {
     let Some(old) = facts.configs.own(kind, name) else { return vec![] };

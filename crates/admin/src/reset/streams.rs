@@ -6,11 +6,12 @@ use vltava_client::Admin;
 use vltava_client::admin::Partition;
 use vltava_types::ErrorCode;
 
-use super::{Target, apply, new_offsets, plan_partitions};
+use super::{Plan, Target, apply, new_offsets, plan_partitions, resolve};
 use crate::Notices;
 use crate::failures::{Failures, cannot};
+use crate::forecast::Change;
 use crate::groups::{Group, if_found};
-use crate::lookup::partitions;
+use crate::lookup::{self, partitions};
 use crate::place::Place;
 use crate::progress::OffsetKind;
 
@@ -58,6 +59,21 @@ impl Reset {
         };
         let plan = plan_partitions(admin, id, partitions, Target::Place(to), &BTreeMap::new(), notices).await?;
         Ok(Self { offsets: new_offsets(&plan), internal_topics })
+    }
+
+    /// The reset as a forecast judges it. The offsets are left out if the current ones cannot be read.
+    pub async fn changes(&self, admin: &mut Admin, id: &str) -> Vec<Change> {
+        let deletions = self.internal_topics.iter().cloned().map(Change::DeleteTopic);
+        let reset = self.moves(admin, id).await.map(|plan| Change::Reset { group: id.to_owned(), plan });
+        deletions.chain(reset).collect()
+    }
+
+    async fn moves(&self, admin: &mut Admin, id: &str) -> anyhow::Result<Plan> {
+        let committed = admin.committed_offsets(id).await?;
+        let old = committed.into_iter().map(|(partition, committed)| (partition, Some(committed.offset))).collect();
+        let targets =
+            self.offsets.iter().map(|(partition, new)| (partition.clone(), Target::Place(Place::Offset(*new))));
+        lookup::all(resolve(admin, &targets.collect(), &old).await?)
     }
 
     /// The commit comes first, because the coordinator refuses it if an instance has started meanwhile.

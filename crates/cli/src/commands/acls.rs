@@ -193,6 +193,9 @@ async fn delete(arguments: Delete, console: &mut Console<'_>) -> Outcome {
     if !acls.is_empty() {
         common.show(&report(acls), console)?;
     }
+    if dry_run {
+        console.complain("nothing is changed with --dry-run")?;
+    }
     failures.finish()
 }
 

@@ -86,11 +86,8 @@ pub async fn run(arguments: &Arguments, console: &mut Console<'_>) -> anyhow::Re
         console.complain("the cluster differs: not every KafkaUser can log in")?;
         return Ok(DRIFT);
     } else if arguments.check {
-        let checked = apply::check(&mut admin, registry.as_ref(), desired, &state, arguments.prune).await?;
+        let checked = apply::check(&mut admin, registry.as_ref(), desired, &state, arguments.prune, &forecast).await?;
         ensure!(checked.refusals.is_empty(), checked.refusals.join("\n"));
-        if let Some(lockout) = forecast.effects.iter().find(|effect| effect.locks_out_caller) {
-            bail!("cannot apply the files: {}, so you could not undo it", lockout.text);
-        }
         if checked.is_partial {
             console.complain("warning: the steps that you may not take were not validated")?;
         }

@@ -32,8 +32,7 @@ pub struct Arguments {
 }
 
 pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
-    let Arguments { topic, before, partition, execute, dry_run, common } = arguments;
-    let execute = execute && !dry_run;
+    let Arguments { topic, before, partition, execute, dry_run: _, common } = arguments;
     let failed = || format!("cannot purge {topic}");
     let mut admin = common.admin(console).await?;
     let Plan { topic_id, partitions } =

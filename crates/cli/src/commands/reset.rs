@@ -47,9 +47,8 @@ impl ResetOptions {
         let kind = reset::kind_of(admin, group).await?;
         let plan = reset::plan_chosen(admin, group, kind, &self.topics, &self.partitions, target, console).await?;
         let change = Change::Reset { group: group.to_owned(), plan: plan.clone() };
-        let execute = self.execute && !self.dry_run;
-        changing::announce(&[change], execute, admin, common, console).await?;
-        match execute {
+        changing::announce(&[change], self.execute, admin, common, console).await?;
+        match self.execute {
             true => reset::apply(admin, group, kind, &reset::new_offsets(&plan)).await?,
             false => console.complain("nothing is changed without --execute")?,
         }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_acl::{AclFilter, AclSet, Authorizer, Operation, Resource, ResourceType};
+use vltava_client::admin::TransactionFilter;
 use vltava_security::sasl::ScramMechanism;
 
 use super::{Found, Round};
@@ -16,6 +17,9 @@ use crate::groups::Group;
 /// Each group takes its own requests.
 const MAX_DESCRIBED_GROUPS: usize = 100;
 
+/// Each is judged for every client that writes.
+const MAX_TRANSACTIONAL_IDS: usize = 100;
+
 type Members = BTreeMap<String, BTreeSet<(String, String)>>;
 
 /// Each part is `None` unless a change concerns it.
@@ -23,13 +27,14 @@ pub struct Access {
     clients: Option<Found<Clients>>,
     acls: Option<Found<(Authorizer, AclSet)>>,
     members: Option<Found<Members>>,
+    transactional_ids: Option<Found<Vec<String>>>,
     credentials: Option<Found<BTreeSet<(String, ScramMechanism)>>>,
     quotas: Option<Found<Quotas>>,
 }
 
 pub async fn ask(round: &Round<'_>, changes: &[Change], facts: &Facts) -> Access {
-    let (mut of_clients, mut of_acls, mut of_groups, mut of_passwords, mut of_quotas) =
-        (false, false, false, false, false);
+    let (mut of_clients, mut of_passwords, mut of_quotas) = (false, false, false);
+    let mut acl_types = vec![];
     for change in changes {
         of_clients |= match change {
             Change::Configs { .. } => {
@@ -43,20 +48,20 @@ pub async fn ask(round: &Round<'_>, changes: &[Change], facts: &Facts) -> Access
             _ => true,
         };
         if let Change::AddAcl(acl) | Change::RemoveAcl(acl) = change {
-            of_acls = facts.access.is_none();
-            of_groups |= acl.resource_type == ResourceType::Group;
+            acl_types.push(acl.resource_type);
         }
         of_passwords |= matches!(change, Change::SetPassword { .. });
         of_quotas |= matches!(change, Change::Quota { .. });
     }
-    let (clients, acls, members, credentials, quotas) = tokio::join!(
+    let (clients, acls, members, transactional_ids, credentials, quotas) = tokio::join!(
         only_if(of_clients, clients(round)),
-        only_if(of_acls, acls(round)),
-        only_if(of_groups, members(round, changes)),
+        only_if(!acl_types.is_empty() && facts.access.is_none(), acls(round)),
+        only_if(acl_types.contains(&ResourceType::Group), members(round, changes)),
+        only_if(acl_types.contains(&ResourceType::TransactionalId), transactional_ids(round, changes)),
         only_if(of_passwords, credentials(round)),
         only_if(of_quotas, quotas(round)),
     );
-    Access { clients, acls, members, credentials, quotas }
+    Access { clients, acls, members, transactional_ids, credentials, quotas }
 }
 
 impl Access {
@@ -69,6 +74,7 @@ impl Access {
             facts.access = Some(access);
         }
         facts.members = self.members.and_then(|found| facts.note(found)).unwrap_or_default();
+        facts.transactional_ids = self.transactional_ids.and_then(|found| facts.note(found)).unwrap_or_default();
         facts.credentials = self.credentials.and_then(|found| facts.note(found)).unwrap_or_default();
         facts.quotas = self.quotas.and_then(|found| facts.note(found));
     }
@@ -107,6 +113,14 @@ async fn members(round: &Round<'_>, changes: &[Change]) -> Found<Members> {
         members.insert(name, clients.collect());
     }
     Ok(members)
+}
+
+async fn transactional_ids(round: &Round<'_>, changes: &[Change]) -> Found<Vec<String>> {
+    let (mut admin, all) = (round.admin.fork(), TransactionFilter::default());
+    let listed = round.within("the transactional ids", admin.list_transactions(&all)).await?;
+    let ids = listed.into_iter().map(|transaction| transaction.transactional_id);
+    let ids = ids.filter(|id| !changes_of(changes, Resource::transactional_id(id)).is_empty());
+    Ok(ids.take(MAX_TRANSACTIONAL_IDS).collect())
 }
 
 async fn credentials(round: &Round<'_>) -> Found<BTreeSet<(String, ScramMechanism)>> {

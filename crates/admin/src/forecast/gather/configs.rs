@@ -11,6 +11,7 @@ use vltava_protocol::messages::DescribeConfigsRequest;
 use vltava_protocol::messages::describe_configs_request::DescribeConfigsResource;
 
 use super::{Found, Round};
+use crate::failures::some_of;
 use crate::forecast::facts::Facts;
 use crate::forecast::levels::NAMES;
 use crate::forecast::{Change, Levels};
@@ -35,7 +36,11 @@ pub async fn read(round: &Round<'_>, changes: &[Change], facts: &mut Facts) {
         });
     }
     let is_purge = changes.iter().all(|change| matches!(change, Change::Purge { .. }));
-    let topics = if is_purge { vec![] } else { facts.topics.keys().cloned().collect() };
+    let (topics, hidden): (Vec<_>, Vec<_>) = (facts.topics.keys().filter(|_| !is_purge).cloned())
+        .partition(|name| facts.topics[name].allows(Operation::DescribeConfigs));
+    if !hidden.is_empty() {
+        facts.gaps.push(format!("cannot read the configs of {} without DESCRIBE_CONFIGS", some_of(&hidden)));
+    }
     let (of_brokers, (of_topics, gap)) =
         tokio::join!(join_all(of_brokers), describe(round, None, ConfigResourceType::Topic, topics, keys));
     facts.configs.topics = of_topics;

@@ -149,7 +149,7 @@ pub async fn sample(round: &Round<'_>, changes: &[Change], facts: &mut Facts) {
             }
             _ => continue,
         };
-        let Some(topic) = facts.topics.get_mut(name).filter(|topic| topic.is_readable) else { continue };
+        let Some(topic) = facts.topics.get_mut(name).filter(|topic| topic.allows(Operation::Read)) else { continue };
         let ranges = topic.logs.iter().filter_map(|(index, log)| Some((*index, log.leader, log.range()?)));
         let longest = ranges.filter(|(.., range)| !range.is_empty()).max_by_key(|(.., range)| range.end - range.start);
         let Some((partition, leader, range)) = longest else { continue };
