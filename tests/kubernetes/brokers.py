@@ -87,6 +87,8 @@ def namespace(name: str) -> Iterator[None]:
         yield
     finally:
         kubectl("delete", "statefulsets", "--all", "--namespace", name, "--cascade=foreground")
+        # Their node ports belong to the whole cluster.
+        kubectl("delete", "services", "--all", "--namespace", name)
 
 
 def is_ready(pod: dict[str, Any]) -> bool:

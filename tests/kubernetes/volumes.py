@@ -1,11 +1,12 @@
 """Storage classes, and a provisioner that gives each claim a new local directory."""
 
+import contextlib
 import json
 import subprocess
 import threading
 from pathlib import Path
 
-from commands import apply, kubectl, run, wait_for
+from commands import CommandFailed, apply, kubectl, run, wait_for
 
 DIRECTORY = Path("/var/lib/volumes")
 DEFAULT_CLASS = "standard"
@@ -38,7 +39,9 @@ def provision(node: str) -> None:
 def ensure_volume(node: str, uid: str, namespace: str, claim: str, storage_class: str, size: str) -> None:
     path = DIRECTORY / f"{storage_class}-{uid}"
     if storage_class == GROWING_CLASS and path.exists():
-        grow(path, namespace, claim, size)
+        # The claim may have been deleted. Any other failure leaves a size that its test does not expect.
+        with contextlib.suppress(CommandFailed):
+            grow(path, namespace, claim, size)
     if storage_class not in CLASSES or path.exists():
         return
     path.mkdir(parents=True)
