@@ -416,7 +416,9 @@ def test_the_most_recent_metadata_wins_and_a_lost_voter_is_the_operators_choice(
     vltava = take_over(kafka, vltava_import_lost_nodes="3")
     del vltava.brokers[2]
     vltava.start()
-    assert [[it[2] for it in values(vltava, topic)] for topic in ["orders", "late"]] == [[b"early", b"late"], [b"late"]]
+    # Kafka's checkpoint may have an old high watermark, which stays until the follower is in sync.
+    for topic, expected in [("orders", [b"early", b"late"]), ("late", [b"late"])]:
+        assert [it.value() for it in consume(vltava, topic, len(expected))] == expected
     assert "paused" in run(vltava, "balancer status").stdout
     assert "vltava.log.cleanup.paused.until.ms" in run(vltava, "configs describe broker default").stdout
 
@@ -527,7 +529,9 @@ def test_share_groups_go_on_although_a_replica_is_stale_and_a_broker_restarts(ne
     assert not vltava.topic("__share_group_state")
     findings = [it for it in doctor.findings(vltava.bootstrap) if it.startswith(("warn", "crit"))]
     assert [it for it in findings if not re.search("keeps Kafka's files|nearly full|is the only voter", it)] == []
-    vltava.stop()
+    # A broker that outlives its controller reports a lost quorum.
+    for node in [*vltava.brokers, *vltava.controllers]:
+        node.stop()
     for node in vltava.nodes:
         assert not re.findall(".*(?:ERROR|set aside|corrupt(?!=0)).*", node.log_text())
         import_kafka(node, "--revert")
