@@ -18,7 +18,7 @@ use crate::mirrors::status::{MirrorStatus, State};
 const CLEANUP_POLICY: &str = "cleanup.policy";
 
 /// The `authorized_operations` of a response.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Rights(pub i32);
 
 /// What one user knows of the cluster.

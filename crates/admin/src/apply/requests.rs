@@ -20,6 +20,7 @@ use vltava_types::ErrorCode;
 use super::desired::Resource;
 use super::step::Alteration;
 use crate::failures::Failed;
+use crate::offers::Rights;
 
 /// The items of one request. Each request has the whole time limit.
 pub const BATCH: usize = 100;
@@ -107,7 +108,7 @@ pub async fn alter_configs(
 pub async fn may_alter_cluster(admin: &mut Admin) -> Result<bool, AdminError> {
     let request = make!(DescribeClusterRequest { include_cluster_authorized_operations: true });
     let operations = call(admin, None, DESCRIBE_CLUSTER_VERSION, &request).await?.cluster_authorized_operations;
-    Ok(operations == i32::MIN || (operations & Operation::bit_field([Operation::Alter])) != 0)
+    Ok(Rights(operations).allow(Operation::Alter))
 }
 
 /// Whether the caller lacks a right.

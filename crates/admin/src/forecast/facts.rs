@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::Range;
 
-use vltava_acl::{AclSet, Authorizer, Operation};
+use vltava_acl::{AclSet, Authorizer};
 use vltava_client::admin::{EARLIEST, LATEST, QuotaEntity};
 use vltava_security::sasl::ScramMechanism;
 
 use super::levels::Configs;
 use crate::clients::Client;
 use crate::failures::some_of;
+use crate::offers::Rights;
 use crate::progress::Offsets;
 
 pub(super) type Quotas = BTreeMap<QuotaEntity, BTreeMap<String, f64>>;
@@ -58,8 +59,8 @@ pub(super) struct Topic {
     pub has_keys: Option<bool>,
     /// In bytes, from the same sample.
     pub largest_batch: Option<i64>,
-    /// The caller's operations on it, as a bit field.
-    pub rights: i32,
+    /// The caller's.
+    pub rights: Rights,
 }
 
 #[derive(Default)]
@@ -109,12 +110,6 @@ impl Facts {
     fn may_be_caller(&self, client: &Client) -> bool {
         client.client_id == self.caller.client_id
             && self.caller.principal.as_ref().is_none_or(|known| *known == principal(client))
-    }
-}
-
-impl Topic {
-    pub fn allows(&self, operation: Operation) -> bool {
-        self.rights & Operation::bit_field([operation]) != 0
     }
 }
 

@@ -27,6 +27,7 @@ use super::levels::{CONNECTION_KEYS, GRACE_PERIOD, TOPIC_KEYS, touches};
 use super::losses::shorter_grace_ms;
 use super::rules::tightened;
 use crate::lookup::topic_name;
+use crate::offers::Rights;
 
 const DESCRIBE_CLUSTER_VERSION: i16 = 0;
 
@@ -37,8 +38,8 @@ const MAX_TIME: Duration = Duration::from_secs(30);
 struct Round<'a> {
     admin: &'a Admin,
     deadline: Instant,
-    /// The caller's operations on the cluster, as a bit field.
-    rights: i32,
+    /// The caller's, on the cluster.
+    rights: Rights,
 }
 
 /// A fact, or what to report as a gap.
@@ -70,7 +71,7 @@ fn needs_facts(change: &Change) -> bool {
 
 async fn rounds(admin: &Admin, limit: Duration, changes: &[Change], facts: &mut Facts) -> Found<()> {
     let start = Instant::now();
-    let mut round = Round { admin, deadline: start + limit / 2, rights: 0 };
+    let mut round = Round { admin, deadline: start + limit / 2, rights: Rights::default() };
     let (cluster, topics) = tokio::join!(round.describe_cluster(), round.topics(changes));
     (facts.brokers, round.rights) = cluster?;
     facts.topics = facts.note(topics).unwrap_or_default();
@@ -118,20 +119,21 @@ impl Round<'_> {
         }
     }
 
-    fn may(&self, operation: Operation) -> bool {
-        self.rights & Operation::bit_field([operation]) != 0
-    }
-
     fn require(&self, operation: Operation, what: &str) -> Found<()> {
-        if self.may(operation) { Ok(()) } else { Err(format!("cannot read {what} without {operation} on the cluster")) }
+        if self.rights.allow(operation) {
+            Ok(())
+        } else {
+            Err(format!("cannot read {what} without {operation} on the cluster"))
+        }
     }
 
     /// The brokers, and the caller's rights.
-    async fn describe_cluster(&self) -> Found<(Vec<i32>, i32)> {
+    async fn describe_cluster(&self) -> Found<(Vec<i32>, Rights)> {
         let request = make!(DescribeClusterRequest { endpoint_type: 1, include_cluster_authorized_operations: true });
         let mut admin = self.admin.fork();
         let cluster = self.within("the brokers", admin.client().call_any(DESCRIBE_CLUSTER_VERSION, &request)).await?;
-        Ok((cluster.brokers.iter().map(|broker| broker.broker_id).collect(), cluster.cluster_authorized_operations))
+        let brokers = cluster.brokers.iter().map(|broker| broker.broker_id).collect();
+        Ok((brokers, Rights(cluster.cluster_authorized_operations)))
     }
 
     /// Those that the changes name, or all if a broker's default for topics changes.
@@ -158,7 +160,7 @@ impl Round<'_> {
                 let (replicas, in_sync_replicas) = (it.replica_nodes.len(), it.isr_nodes.len());
                 (it.partition_index, Log { leader: it.leader_id, replicas, in_sync_replicas, ..Log::default() })
             });
-            let rights = topic.topic_authorized_operations;
+            let rights = Rights(topic.topic_authorized_operations);
             topics.insert(topic_name(topic).to_owned(), Topic { logs: logs.collect(), rights, ..Topic::default() });
         }
         Ok(topics)

@@ -94,7 +94,7 @@ async fn acls(round: &Round<'_>) -> Found<(Authorizer, AclSet)> {
     round.require(Operation::Describe, "the ACLs")?;
     let (mut admin, mut authorizer) = (round.admin.fork(), Authorizer::default());
     let acls = round.within("the ACLs", admin.describe_acls(&AclFilter::default())).await?;
-    if round.may(Operation::DescribeConfigs) {
+    if round.rights.allow(Operation::DescribeConfigs) {
         authorizer = round.within("super.users", crate::authorizer::read(&mut admin, None)).await.unwrap_or_default();
     }
     Ok((authorizer, acls.into_iter().collect()))

@@ -28,7 +28,8 @@ pub async fn read(round: &Round<'_>, changes: &[Change], facts: &mut Facts) {
         }
     }
     let keys = &keys;
-    let brokers = if has_configs && round.may(Operation::DescribeConfigs) { facts.brokers.clone() } else { vec![] };
+    let brokers =
+        if has_configs && round.rights.allow(Operation::DescribeConfigs) { facts.brokers.clone() } else { vec![] };
     let mut of_brokers = vec![];
     for id in brokers {
         of_brokers.push(async move {
@@ -37,7 +38,7 @@ pub async fn read(round: &Round<'_>, changes: &[Change], facts: &mut Facts) {
     }
     let is_purge = changes.iter().all(|change| matches!(change, Change::Purge { .. }));
     let (topics, hidden): (Vec<_>, Vec<_>) = (facts.topics.keys().filter(|_| !is_purge).cloned())
-        .partition(|name| facts.topics[name].allows(Operation::DescribeConfigs));
+        .partition(|name| facts.topics[name].rights.allow(Operation::DescribeConfigs));
     if !hidden.is_empty() {
         facts.gaps.push(format!("cannot read the configs of {} without DESCRIBE_CONFIGS", some_of(&hidden)));
     }

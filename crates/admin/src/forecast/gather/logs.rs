@@ -92,7 +92,7 @@ async fn ask_leader(round: &Round<'_>, leader: i32, requests: Vec<Offsets>) -> A
 
 /// Counts the backup points up to `horizon`, if there is one. Apache Kafka answers none of this.
 pub async fn ask_store(round: &Round<'_>, facts: &Facts, horizon: Option<i64>) -> Store {
-    if (facts.topics.is_empty() && horizon.is_none()) || !round.may(Operation::DescribeConfigs) {
+    if (facts.topics.is_empty() && horizon.is_none()) || !round.rights.allow(Operation::DescribeConfigs) {
         return Store::default();
     }
     let statuses = tiering::status(round.admin.fork(), Some(facts.topics.keys().cloned().collect()));
@@ -149,7 +149,9 @@ pub async fn sample(round: &Round<'_>, changes: &[Change], facts: &mut Facts) {
             }
             _ => continue,
         };
-        let Some(topic) = facts.topics.get_mut(name).filter(|topic| topic.allows(Operation::Read)) else { continue };
+        let Some(topic) = facts.topics.get_mut(name).filter(|topic| topic.rights.allow(Operation::Read)) else {
+            continue;
+        };
         let ranges = topic.logs.iter().filter_map(|(index, log)| Some((*index, log.leader, log.range()?)));
         let longest = ranges.filter(|(.., range)| !range.is_empty()).max_by_key(|(.., range)| range.end - range.start);
         let Some((partition, leader, range)) = longest else { continue };
