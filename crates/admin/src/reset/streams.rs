@@ -6,12 +6,12 @@ use vltava_client::Admin;
 use vltava_client::admin::Partition;
 use vltava_types::ErrorCode;
 
-use super::{Plan, Target, apply, new_offsets, plan_partitions, resolve};
+use super::{Target, apply, new_offsets, plan_partitions};
 use crate::Notices;
 use crate::failures::{Failures, cannot};
 use crate::forecast::Change;
 use crate::groups::{Group, if_found};
-use crate::lookup::{self, partitions};
+use crate::lookup::partitions;
 use crate::place::Place;
 use crate::progress::OffsetKind;
 
@@ -34,6 +34,17 @@ impl Reset {
         to: Place,
         notices: &mut dyn Notices,
     ) -> anyhow::Result<Self> {
+        Ok(Self::plan_with_changes(admin, id, inputs, to, notices).await?.0)
+    }
+
+    /// As [`Reset::plan`], with the changes that a forecast judges.
+    pub async fn plan_with_changes(
+        admin: &mut Admin,
+        id: &str,
+        inputs: Option<&[String]>,
+        to: Place,
+        notices: &mut dyn Notices,
+    ) -> anyhow::Result<(Self, Vec<Change>)> {
         let group = if_found(Group::describe(admin, id).await).map_err(cannot(format!("describe {id}")))?;
         let members = group.map_or(0, |group| group.members.len());
         anyhow::ensure!(
@@ -48,32 +59,18 @@ impl Reset {
             .map(ToString::to_string)
             .filter(|topic| is_internal(topic, id, &groups) && !inputs.unwrap_or_default().contains(topic))
             .collect();
+        let committed = admin.committed_offsets(id).await.map_err(cannot(format!("read the offsets of {id}")))?;
+        let old = BTreeMap::from_iter(committed.into_iter().map(|(partition, it)| (partition, Some(it.offset))));
         let partitions = match inputs {
             Some([]) => vec![],
             Some(inputs) => partitions(admin, inputs).await?,
-            None => {
-                let committed =
-                    admin.committed_offsets(id).await.map_err(cannot(format!("read the offsets of {id}")))?;
-                committed.into_keys().filter(|(topic, _)| !internal_topics.contains(topic)).collect()
-            }
+            None => old.keys().filter(|(topic, _)| !internal_topics.contains(topic)).cloned().collect(),
         };
-        let plan = plan_partitions(admin, id, partitions, Target::Place(to), &BTreeMap::new(), notices).await?;
-        Ok(Self { offsets: new_offsets(&plan), internal_topics })
-    }
-
-    /// The reset as a forecast judges it. The offsets are left out if the current ones cannot be read.
-    pub async fn changes(&self, admin: &mut Admin, id: &str) -> Vec<Change> {
-        let deletions = self.internal_topics.iter().cloned().map(Change::DeleteTopic);
-        let reset = self.moves(admin, id).await.map(|plan| Change::Reset { group: id.to_owned(), plan });
-        deletions.chain(reset).collect()
-    }
-
-    async fn moves(&self, admin: &mut Admin, id: &str) -> anyhow::Result<Plan> {
-        let committed = admin.committed_offsets(id).await?;
-        let old = committed.into_iter().map(|(partition, committed)| (partition, Some(committed.offset))).collect();
-        let targets =
-            self.offsets.iter().map(|(partition, new)| (partition.clone(), Target::Place(Place::Offset(*new))));
-        lookup::all(resolve(admin, &targets.collect(), &old).await?)
+        let plan = plan_partitions(admin, id, partitions, Target::Place(to), &old, notices).await?;
+        let reset = Self { offsets: new_offsets(&plan), internal_topics };
+        let mut changes = Vec::from_iter(reset.internal_topics.iter().cloned().map(Change::DeleteTopic));
+        changes.push(Change::Reset { group: id.to_owned(), plan });
+        Ok((reset, changes))
     }
 
     /// The commit comes first, because the coordinator refuses it if an instance has started meanwhile.

@@ -34,12 +34,12 @@ pub enum Command {
 pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
     let Command::Reset { common, application_id: id, input_topics, to, execute, dry_run: _ } = command;
     let mut admin = common.admin(console).await?;
-    let reset = Reset::plan(&mut admin, &id, (!input_topics.is_empty()).then_some(&input_topics), to, console).await?;
+    let inputs = (!input_topics.is_empty()).then_some(&input_topics[..]);
+    let (reset, changes) = Reset::plan_with_changes(&mut admin, &id, inputs, to, console).await?;
     // An offset past the end of a log has become that end.
     to.check(reset.offsets.values().copied())?;
     let is_empty = reset.offsets.is_empty() && reset.internal_topics.is_empty();
     anyhow::ensure!(!is_empty, "{id} has no offsets and no internal topics; is that its application.id?");
-    let changes = reset.changes(&mut admin, &id).await;
     changing::announce(&changes, execute, &mut admin, &common, console).await?;
     if execute {
         reset.execute(&mut admin, &id).await?;
