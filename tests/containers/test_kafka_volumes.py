@@ -1,9 +1,10 @@
 """A compose file changes its image from Apache Kafka to Vltava, keeps its volumes, and changes back."""
 
 import json
+from contextlib import suppress
 
 import kafka_images
-from confluent_kafka import Producer
+from confluent_kafka import KafkaException, Producer
 
 from harness.history import read_all
 from harness.kafka import CLUSTER_ID, class_path
@@ -44,6 +45,11 @@ def write(value):
     assert producer.flush(240) == 0 and errors == [None]
 
 
+def broker_count():
+    with suppress(KafkaException):
+        return len(Producer({"bootstrap.servers": BOOTSTRAP}).list_topics(timeout=10).brokers)
+
+
 def values():
     return list(read_all(BOOTSTRAP, "orders", 1).values())
 
@@ -51,6 +57,8 @@ def values():
 def test_a_compose_file_starts_on_kafkas_volumes_and_is_reverted(compose, tmp_path):
     kafka = kafka_images.build("apache", class_path())
     project = compose(compose_file(tmp_path, kafka))
+    # Kafka cannot create the topic until all three brokers have registered.
+    wait_for("Kafka's brokers", lambda: broker_count() == len(NODES), 240)
     write(b"before")
 
     compose_file(tmp_path, VLTAVA)
