@@ -89,9 +89,9 @@ def test_a_round_trip_loses_only_what_the_dry_run_lists(new_cluster, adopt, tmp_
         for _ in range(trips):
             before = go_on_and_stop(vltava)
             kafka, notes = leave(vltava, release)
-            # A controlled shutdown of Kafka's last voter waits five minutes for the quorum. That of its only broker
-            # lists no brokers, and librdkafka may then never reconnect.
-            for node in kafka.brokers if roles == "combined" else []:
+            # In a controlled shutdown, Kafka's last broker lists none, and librdkafka may then never reconnect.
+            # Its last voter waits five minutes for the quorum.
+            for node in kafka.brokers:
                 node.start_options = ["--override", "controlled.shutdown.enable=false"]
             unasked = adopt(successor(kafka, vltava_import_kafka="false"))
             assert "vltava.import.kafka=true" in refusal(unasked.brokers[0])
