@@ -137,6 +137,9 @@ def test_a_lone_node_with_defaults(new_cluster, leave, tmp_path):
     client = admin(kafka.start())
     assert config(client, "orders", "retention.ms") == str(1000 * 3600 * 1000)
     # Kafka's defaults would need three brokers for the internal topics.
+    kafka.ask(lambda connection: wire.metadata(connection, ["__consumer_offsets"], create=True))
+    # Until this group has a coordinator, librdkafka's producer could wait ten minutes to commit its offsets.
+    assert kafka.committed("reader") == {}
     producer = Producer({"bootstrap.servers": kafka.bootstrap, "transactional.id": "first", **EAGER})
     producer.init_transactions(TIMEOUT)
     producer.begin_transaction()
