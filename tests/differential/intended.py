@@ -278,6 +278,10 @@ REQUESTS: list[Intended] = [
         reason="After refusing this JoinGroup, Kafka no longer returns the group's committed offsets.",
     ),
     Intended(
+        subject="OffsetFetch", case="v3 not the coordinator", kafka="NOT_COORDINATOR", vltava="closed",
+        reason="After ApiVersions 0, this is aiokafka's request. It takes the error to mean that there are no offsets.",
+    ),
+    Intended(
         subject="ConsumerGroupHeartbeat", case=".*/join from member in consumer-static",
         kafka="UNRELEASED_INSTANCE_ID", vltava="NONE",
         reason="A static member may repeat its own join after a lost response. Kafka's error is fatal to it.",
