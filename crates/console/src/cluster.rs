@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use vltava_acl::Operation;
 use vltava_admin::health::{self, Verdict};
 use vltava_admin::lag::RecordTimes;
+use vltava_admin::offers::Rights;
 use vltava_admin::queues::redrive::Clients;
 use vltava_client::messages::{METADATA_VERSION, list_offsets_request, metadata_request};
 use vltava_client::pool::Pool;
@@ -291,7 +292,7 @@ pub fn may_describe(cluster: &DescribeClusterResponse) -> bool {
 
 /// Whether the user's ACLs allow an operation on the cluster.
 pub fn may(cluster: &DescribeClusterResponse, operation: Operation) -> bool {
-    cluster.cluster_authorized_operations & Operation::bit_field([operation]) != 0
+    Rights(cluster.cluster_authorized_operations).allow(operation)
 }
 
 /// `None` if the broker is too old for the request.

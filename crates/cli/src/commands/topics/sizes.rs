@@ -8,6 +8,7 @@ use futures::future::join_all;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 use vltava_acl::Operation;
+use vltava_admin::offers::Rights;
 use vltava_admin::tiering::TIERED_STORAGE;
 use vltava_client::admin::Partition;
 use vltava_client::{Admin, AdminError, ApiError, ClientError};
@@ -123,7 +124,7 @@ fn leaders(topics: &[MetadataResponseTopic]) -> BTreeMap<Partition, i32> {
 async fn log_dirs_if_allowed(mut admin: Admin, id: i32) -> Result<Vec<DescribeLogDirsResult>, AdminError> {
     let request = make!(DescribeClusterRequest { endpoint_type: 1, include_cluster_authorized_operations: true });
     let cluster = admin.client().call_broker(id, DESCRIBE_CLUSTER_VERSION, &request).await?;
-    if cluster.cluster_authorized_operations & Operation::bit_field([Operation::Describe]) == 0 {
+    if !Rights(cluster.cluster_authorized_operations).allow(Operation::Describe) {
         return Err(ApiError { code: ErrorCode::ClusterAuthorizationFailed, message: None }.into());
     }
     admin.describe_log_dirs(id).await
