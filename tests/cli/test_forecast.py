@@ -205,7 +205,7 @@ def test_purges_resets_and_deletions_are_counted_and_undone(own, shell):
     assert "all 13 records" in said and "in use" not in said
 
 
-def test_a_reset_of_a_stream_application_names_what_no_undo_restores(own, shell):
+def test_a_reset_of_a_stream_application_has_no_undo_that_loses_its_state(own, shell):
     for topic in ("clicks", "views", "app-counts-changelog"):
         create_topic(own, topic)
         produce(own, topic, [{"value": "x"}] * 5)
@@ -213,11 +213,27 @@ def test_a_reset_of_a_stream_application_names_what_no_undo_restores(own, shell)
     line = "streams reset app -t clicks -t views --to latest"
     dry = shell.run(f"{line} --dry-run").stderr
     said = shell.run(f"{line} --execute").stderr
-    for effect in ("app-counts-changelog will lose all 5 records", "group app will skip 3 unread records",
-                   "no undo restores topic app-counts-changelog, the partitions in which group app has no offset"):
+    for effect in ("app-counts-changelog will lose all 5 records", "group app will skip 3 unread records"):
         assert effect in dry and effect in said
+    assert "to undo" not in said and "application.id" not in said
+
+    commit(own, "stateless", "clicks", [2])
+    said = shell.run("streams reset stateless -t clicks -t views --to latest --execute").stderr
+    assert "no undo restores the unset offsets of group stateless" in said
     undo(said)
-    assert committed(own, "app") == [2, 5]
+    assert committed(own, "stateless") == [2, 5]
+
+    assert "is that its application.id?" in shell.run("streams reset ap -t clicks").stderr
+
+
+def test_a_dry_run_of_a_reset_says_that_the_group_has_members(own, shell):
+    create_topic(own, "busy")
+    commit(own, "readers", "busy", [0])
+    assert "members" not in shell.run("groups reset readers --to latest").stderr
+    with consumer(own, "readers") as member:
+        member.subscribe(["busy"])
+        wait_for("an assignment", lambda: member.poll(0.1) or member.assignment())
+        assert "readers has members; stop them" in shell.run("groups reset readers --to latest").stderr
 
 
 @pytest.mark.long
@@ -299,12 +315,15 @@ def test_the_clients_that_an_acl_locks_out_are_named(make_cluster, tmp_path):
 
     admin.run("acls allow alice write --transactional-id pay --prefix")
     assert "warning" not in admin.run("acls delete --transactional-id pay --prefix --dry-run").stderr
-    Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": "pay-1",
-              **cluster.access("admin").librdkafka()}).init_transactions(60)
-    assert "transactional id pay-1" in admin.run("acls deny alice write --transactional-id * --dry-run").stderr
+    for name in ("pay-1", "pay-2"):
+        Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": name,
+                  **cluster.access("admin").librdkafka()}).init_transactions(60)
+    assert "transactional id pay-1;" in admin.run("acls deny alice write --transactional-id pay-1 --dry-run").stderr
+    said = admin.run("acls deny alice write --transactional-id * --dry-run").stderr
+    assert said.count("transactional id") == 1 and "ids pay-1, pay-2; writes outside transactions do not need" in said
     before = admin.rows("acls list")
     said = admin.run("acls delete --principal alice").stderr
-    assert '"shop" (alice at 127.0.0.1)' in said and "no longer be allowed to use transactional id pay-1" in said
+    assert '"shop" (alice at 127.0.0.1)' in said and "no longer be allowed to use transactional ids pay-1" in said
     undo(said)
     wait_for("all the ACLs", lambda: admin.rows("acls list") == before)
 

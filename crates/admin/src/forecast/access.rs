@@ -1,6 +1,6 @@
 //! Which connected clients lose a right that they use, or their login.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use vltava_acl::{AclFilter, AclSet, Operation, PatternFilter, Requester, Resource};
@@ -8,6 +8,7 @@ use vltava_acl::{AclFilter, AclSet, Operation, PatternFilter, Requester, Resourc
 use super::facts::{Facts, name_clients, or_unspecified, principal};
 use super::{Change, Effect, causes};
 use crate::clients::Client;
+use crate::failures::some_of;
 
 pub fn of_acls(changes: &[Change], facts: &Facts) -> Vec<Effect> {
     let Some((authorizer, before)) = &facts.access else { return vec![] };
@@ -36,6 +37,7 @@ pub fn of_acls(changes: &[Change], facts: &Facts) -> Vec<Effect> {
     }
 
     let mut denied = BTreeMap::<(&str, &str), (Resource<'_>, Vec<&Client>)>::new();
+    let mut by_lost_ids = BTreeMap::<Vec<&str>, Vec<&Client>>::new();
     for client in facts.applications() {
         let (principal, address) = (principal(client), client.address.parse().ok());
         let member = (client.client_id.clone(), client.address.clone());
@@ -43,20 +45,35 @@ pub fn of_acls(changes: &[Change], facts: &Facts) -> Vec<Effect> {
         let mut uses = Vec::from_iter(groups.map(|(name, _)| ("use group", Operation::Read, Resource::group(name))));
         uses.extend(client.writes.iter().map(|name| ("write to topic", Operation::Write, Resource::topic(name))));
         uses.extend(client.reads.iter().map(|name| ("read topic", Operation::Read, Resource::topic(name))));
-        if !client.writes.is_empty() {
-            // A broker does not say which transactional id a producer has.
-            let ids = facts.transactional_ids.iter().map(|id| Resource::transactional_id(id));
-            uses.extend(ids.map(|id| ("be allowed to use transactional id", Operation::Write, id)));
-        }
         for (action, operation, resource) in uses {
             if loses(&principal, address, &[operation, Operation::Describe], resource) {
                 denied.entry((resource.name, action)).or_insert((resource, vec![])).1.push(client);
             }
         }
+        if client.writes.is_empty() {
+            continue;
+        }
+        // A broker does not say which transactional id a producer has, if any.
+        let needed = [Operation::Write, Operation::Describe];
+        let ids = facts.transactional_ids.iter().map(String::as_str);
+        let lost = Vec::from_iter(ids.filter(|id| loses(&principal, address, &needed, Resource::transactional_id(id))));
+        if !lost.is_empty() {
+            by_lost_ids.entry(lost).or_default().push(client);
+        }
     }
     for ((name, action), (resource, clients)) in denied {
         let text = format!("{} will no longer {action} {name}", name_clients(&clients));
         effects.push(Effect::new(&changes_of(changes, resource), text));
+    }
+    for (ids, clients) in by_lost_ids {
+        let causes = BTreeSet::from_iter(ids.iter().flat_map(|id| changes_of(changes, Resource::transactional_id(id))));
+        let noun = if ids.len() == 1 { "id" } else { "ids" };
+        let text = format!(
+            "{} will no longer be allowed to use transactional {noun} {}; writes outside transactions do not need that",
+            name_clients(&clients),
+            some_of(&ids)
+        );
+        effects.push(Effect::new(&Vec::from_iter(causes), text));
     }
     effects
 }

@@ -67,10 +67,17 @@ pub fn lasting(change: &Change, facts: &Facts) -> Option<String> {
         Change::Partitions { topic, .. } => Some(format!("the number of partitions of topic {topic}")),
         Change::DeleteCredential { user, .. } => Some(format!("the password of {user}")),
         Change::Reset { group, plan } if plan.values().any(|change| change.old.is_none()) => {
-            Some(format!("the partitions in which group {group} has no offset yet"))
+            Some(format!("the unset offsets of group {group}"))
         }
         _ => None,
     }
+}
+
+/// Whether the [`commands`] would restore a stream application's offsets without its internal topics. It would then never
+/// process the input that their records came from.
+pub fn would_resume_without_state(changes: &[Change], facts: &Facts) -> bool {
+    let loses_topic = |change: &Change| matches!(change, Change::DeleteTopic(_)) && commands(change, facts).is_empty();
+    changes.iter().any(|change| matches!(change, Change::Reset { .. })) && changes.iter().any(loses_topic)
 }
 
 /// An old secret is unknown, and records that were only in the object store do not come back.

@@ -67,6 +67,10 @@ impl Reset {
             None => old.keys().filter(|(topic, _)| !internal_topics.contains(topic)).cloned().collect(),
         };
         let plan = plan_partitions(admin, id, partitions, Target::Place(to), &old, notices).await?;
+        if old.is_empty() && internal_topics.is_empty() && !plan.is_empty() {
+            notices
+                .notice(format!("warning: {id} has no offsets and no internal topics; is that its application.id?"))?;
+        }
         let reset = Self { offsets: new_offsets(&plan), internal_topics };
         let mut changes = Vec::from_iter(reset.internal_topics.iter().cloned().map(Change::DeleteTopic));
         changes.push(Change::Reset { group: id.to_owned(), plan });

@@ -3,6 +3,7 @@
 use clap::{ArgGroup, Args};
 use serde_json::json;
 use vltava_admin::forecast::Change;
+use vltava_admin::groups::Group;
 use vltava_admin::reset::{self, Target};
 use vltava_client::Admin;
 use vltava_host::clock;
@@ -48,9 +49,13 @@ impl ResetOptions {
         let plan = reset::plan_chosen(admin, group, kind, &self.topics, &self.partitions, target, console).await?;
         let change = Change::Reset { group: group.to_owned(), plan: plan.clone() };
         changing::announce(&[change], self.execute, admin, common, console).await?;
-        match self.execute {
-            true => reset::apply(admin, group, kind, &reset::new_offsets(&plan)).await?,
-            false => console.complain("nothing is changed without --execute")?,
+        if self.execute {
+            reset::apply(admin, group, kind, &reset::new_offsets(&plan)).await?;
+        } else {
+            if Group::describe(admin, group).await.is_ok_and(|it| !it.members.is_empty()) {
+                console.complain(format_args!("warning: {group} has members; stop them before you add --execute"))?;
+            }
+            console.complain("nothing is changed without --execute")?;
         }
         let mut report = Report::new(&["topic", "partition", "old_offset", "new_offset"]);
         for ((topic, partition), change) in plan {
