@@ -185,10 +185,11 @@ def test_mistakes_get_advice(readers, line, code, advice):
 
 
 @pytest.mark.parametrize(("line", "code"), [
-    ("consume plain --from", 0), ("consume plain --until", 0), ("groups reset g --topic plain --to", 1),
-    ("streams reset g --input-topic plain --to", 1),
+    ("consume plain --from", 0), ("consume plain --until", 0), ("groups reset placed --topic plain --to", 1),
+    ("streams reset placed --input-topic plain --to", 1),
 ])
 def test_a_timestamp_in_the_place_of_an_offset_gets_advice(readers, line, code):
     shell = Shell(readers.bootstrap)
+    shell.run("groups reset placed --topic plain --to 50 --execute")
     assert "a Unix time is written @1738315800000" in shell.run(f"{line} 1738315800000", code).stderr
     assert "warning" not in shell.run(f"{line} 50").stderr
