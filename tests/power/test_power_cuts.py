@@ -164,10 +164,18 @@ def test_logs_that_are_synced_together_survive(start, event):
     cluster, partitions = start(1), range(120)
     broker = cluster.broker(1)
 
+    def append(connection, index):
+        """The metadata names a leader before its log is open."""
+        def attempt():
+            error, offset = wire.produce(connection, "wide", index, wire.record_batch([b"record"]))
+            return error != "NOT_LEADER_OR_FOLLOWER" and (error, offset)
+
+        return wait_for(f"the log of wide-{index}", attempt)
+
     def append_to_all():
         cluster.wait_in_sync("wide")
         with broker.connect() as connection:
-            return {wire.produce(connection, "wide", index, wire.record_batch([b"record"])) for index in partitions}
+            return {append(connection, index) for index in partitions}
 
     # After a process crash, recovery must also sync what was only in the page cache.
     durability = "page-cache" if event == "recovery" else "flush"
