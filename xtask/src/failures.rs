@@ -11,8 +11,7 @@ pub fn find(output: &str) -> Vec<String> {
     if !tests.is_empty() {
         return tests;
     }
-    let marks = ["error:", "error[", "--> ", "[ERROR]", "FAIL", "not ok "];
-    let errors: Vec<_> = lines.iter().copied().filter(|line| marks.iter().any(|mark| line.contains(mark))).collect();
+    let errors: Vec<_> = lines.iter().copied().filter(|line| looks_like_error(line)).collect();
     let shown = if errors.is_empty() { &lines[lines.len().saturating_sub(3)..] } else { &errors[..] };
     shown.iter().copied().map(str::to_owned).collect()
 }
@@ -40,6 +39,12 @@ pub fn digest(stages: &[&[String]]) -> Vec<String> {
     kept.sort_by_key(|&(_, stage)| stage);
     let lines = kept.into_iter().map(|(rank, stage)| stages[stage][rank].chars().take(MAX_LINE_CHARS).collect());
     lines.chain((omitted > 0).then(|| format!("and {omitted} more"))).collect()
+}
+
+/// librdkafka logs every lost connection as `|FAIL|`.
+fn looks_like_error(line: &str) -> bool {
+    let marks = ["error:", "error[", "Error: ", "--> ", "[ERROR]", "FAIL", "not ok ", "VIOLATED "];
+    marks.iter().any(|mark| line.contains(mark)) && !line.contains("|FAIL|")
 }
 
 fn pytest_failure(line: &str) -> Option<String> {
@@ -115,6 +120,14 @@ mod tests {
     fn other_failures_show_their_errors_or_last_lines() {
         assert_eq!(find("Compiling\nerror: unused\n --> a.rs:1\n |"), ["error: unused", "--> a.rs:1"]);
         assert_eq!(find("a\nb\nc\nkilled\n"), ["b", "c", "killed"]);
+    }
+
+    #[test]
+    fn a_failed_chaos_run_shows_its_cause_and_no_lost_connections() {
+        let lost = "%6|1.5|FAIL|rdkafka#producer-1| 127.0.0.1:9092/2: Disconnected: connection closed by peer";
+        for cause in ["seed 1: AssertionError: timed out after 120 s", "VIOLATED lost-job: offset 7"] {
+            assert_eq!(find(&format!("{lost}\n{cause}\n{lost}")), [cause]);
+        }
     }
 
     #[test]
