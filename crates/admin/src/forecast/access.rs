@@ -37,7 +37,6 @@ pub fn of_acls(changes: &[Change], facts: &Facts) -> Vec<Effect> {
     }
 
     let mut denied = BTreeMap::<(&str, &str), (Resource<'_>, Vec<&Client>)>::new();
-    let mut by_lost_ids = BTreeMap::<Vec<&str>, Vec<&Client>>::new();
     for client in facts.applications() {
         let (principal, address) = (principal(client), client.address.parse().ok());
         let member = (client.client_id.clone(), client.address.clone());
@@ -50,10 +49,24 @@ pub fn of_acls(changes: &[Change], facts: &Facts) -> Vec<Effect> {
                 denied.entry((resource.name, action)).or_insert((resource, vec![])).1.push(client);
             }
         }
-        if client.writes.is_empty() {
-            continue;
-        }
-        // A broker does not say which transactional id a producer has, if any.
+    }
+    for ((name, action), (resource, clients)) in denied {
+        let text = format!("{} will no longer {action} {name}", name_clients(&clients));
+        effects.push(Effect::new(&changes_of(changes, resource), text));
+    }
+    effects.extend(of_transactional_ids(changes, facts, loses));
+    effects
+}
+
+/// A broker does not say which transactional id a producer has, if any. So this names every id that a producer loses.
+fn of_transactional_ids(
+    changes: &[Change],
+    facts: &Facts,
+    loses: impl Fn(&str, Option<IpAddr>, &[Operation], Resource<'_>) -> bool,
+) -> Vec<Effect> {
+    let mut by_lost_ids = BTreeMap::<Vec<&str>, Vec<&Client>>::new();
+    for client in facts.applications().filter(|client| !client.writes.is_empty()) {
+        let (principal, address) = (principal(client), client.address.parse().ok());
         let needed = [Operation::Write, Operation::Describe];
         let ids = facts.transactional_ids.iter().map(String::as_str);
         let lost = Vec::from_iter(ids.filter(|id| loses(&principal, address, &needed, Resource::transactional_id(id))));
@@ -61,10 +74,7 @@ pub fn of_acls(changes: &[Change], facts: &Facts) -> Vec<Effect> {
             by_lost_ids.entry(lost).or_default().push(client);
         }
     }
-    for ((name, action), (resource, clients)) in denied {
-        let text = format!("{} will no longer {action} {name}", name_clients(&clients));
-        effects.push(Effect::new(&changes_of(changes, resource), text));
-    }
+    let mut effects = vec![];
     for (ids, clients) in by_lost_ids {
         let causes = BTreeSet::from_iter(ids.iter().flat_map(|id| changes_of(changes, Resource::transactional_id(id))));
         let noun = if ids.len() == 1 { "id" } else { "ids" };

@@ -67,7 +67,7 @@ impl Reset {
             None => old.keys().filter(|(topic, _)| !internal_topics.contains(topic)).cloned().collect(),
         };
         let plan = plan_partitions(admin, id, partitions, Target::Place(to), &old, notices).await?;
-        if old.is_empty() && internal_topics.is_empty() && !plan.is_empty() {
+        if old.is_empty() && internal_topics.is_empty() {
             notices
                 .notice(format!("warning: {id} has no offsets and no internal topics; is that its application.id?"))?;
         }

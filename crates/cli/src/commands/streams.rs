@@ -39,7 +39,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
     // An offset past the end of a log has become that end.
     to.check(reset.offsets.values().copied())?;
     let is_empty = reset.offsets.is_empty() && reset.internal_topics.is_empty();
-    anyhow::ensure!(!is_empty, "{id} has no offsets and no internal topics; is that its application.id?");
+    anyhow::ensure!(!is_empty, "there is nothing to reset");
     changing::announce(&changes, execute, &mut admin, &common, console).await?;
     if execute {
         reset.execute(&mut admin, &id).await?;
