@@ -17,14 +17,13 @@ from pathlib import Path
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness import doctor
-from harness.history import EAGER
 from harness.log_files import assert_replicas_identical
 from harness.processes import REPLICATED, SHORT_REBALANCE_DELAY, Cluster, wait_for
 from harness.pulse import Pulse
 from harness.small_disk import SmallDisk
 
 from . import checker, queues, report, transactions
-from .clients import CommitWatcher, IdempotentProducer, JavaClient, Member, Reader, Worker
+from .clients import QUIET, CommitWatcher, IdempotentProducer, JavaClient, Member, Reader, Worker
 from .events import Ack, Commit, DeadLetter, Delivery, Failure, Fault, History, Read, Transaction
 from .faults import FAULTS, World, rotation
 from .network import Network, NotPossible
@@ -160,7 +159,8 @@ class Run:
     def round(self, world: World) -> None:
         """Faults for a while, then the reckoning."""
         cluster, topic = world.cluster, world.topic
-        admin = AdminClient({"bootstrap.servers": cluster.bootstrap, **EAGER})
+        settings = {"bootstrap.servers": cluster.bootstrap, **QUIET}
+        admin = AdminClient(settings)
         pulse_topic = f"{topic}-pulse"
         new = [NewTopic(topic, world.partitions, 3), NewTopic(pulse_topic, 1, 3),
                NewTopic(f"{topic}-txn", transactions.PARTITIONS, 3), queues.prepare(admin, topic)]
@@ -182,12 +182,18 @@ class Run:
             if not isinstance(error, Violated):
                 self.say(f"seed {self.options.seed}: {type(error).__name__}: {error}")
                 traceback.print_exc()
+                # A wait times out if its client has died.
+                for client in clients.all:
+                    if client.problem is not None:
+                        self.say(f"{type(client).__name__} ended with an error: {client.problem!r}")
             history.write(self.output / f"violated-{topic}.jsonl.gz")
             clients.destroy()
             pulse.stopping.set()
             raise
         if self.options.keep_histories:
             history.write(self.output / f"{topic}.jsonl.gz")
+        # The first client may have a dead connection to a broker that lost its power, and it would not retry.
+        admin = AdminClient(settings)
         for deleted in admin.delete_topics([created.topic for created in new], operation_timeout=30).values():
             deleted.result(60)
         self.totals["rounds"] += 1
