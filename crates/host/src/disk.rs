@@ -99,6 +99,13 @@ impl SimDisk {
         self.lock().faults = faults;
     }
 
+    /// Lets [`Faults::power_fails_at`] and [`Faults::process_ends_at`] stop these disks too, at the same moment.
+    /// Otherwise the process goes on as if only this disk had failed.
+    pub fn stop_together_with(&self, disks: &[Self]) {
+        let others = disks.iter().filter(|disk| !Arc::ptr_eq(&disk.state, &self.state));
+        self.lock().stops_with = others.cloned().collect();
+    }
+
     #[must_use]
     pub fn counts(&self) -> Counts {
         self.lock().counts
@@ -195,6 +202,8 @@ struct State {
     /// Incremented whenever the process ends. A file that was opened in an earlier generation is unusable.
     generation: u64,
     faults: Faults,
+    /// See [`SimDisk::stop_together_with`].
+    stops_with: Vec<SimDisk>,
     counts: Counts,
     sync_sites: SyncSites,
     random: Generator,
@@ -297,6 +306,7 @@ impl State {
             has_failed_a_sync: false,
             generation: 0,
             faults: Faults::default(),
+            stops_with: Vec::new(),
             counts: Counts::default(),
             sync_sites: SyncSites::default(),
             random: Generator::new(seed),
@@ -332,10 +342,12 @@ impl State {
     fn end_change(&mut self) -> io::Result<()> {
         if is_due(&mut self.faults.power_fails_at) {
             self.lose_power();
+            self.stops_with.iter().for_each(SimDisk::lose_power);
             return Err(io_error("the power failed"));
         }
         if is_due(&mut self.faults.process_ends_at) {
             self.has_power = false;
+            self.stops_with.iter().for_each(|disk| disk.lock().has_power = false);
             return Err(io_error("the process was killed"));
         }
         Ok(())

@@ -31,6 +31,7 @@ impl Run {
             cluster.restart(broker);
             cluster.isolate(broker);
             cluster.disk(broker, 1).set_faults(faults);
+            cluster.disk(broker, 1).stop_together_with(cluster.disks(broker));
         };
         self.operator.act(start).await;
         let is_due = move |cluster: &mut Cluster| cluster.is_without_power(broker) || cluster.view(broker).is_some();
