@@ -50,7 +50,7 @@ fn a_cluster_that_cannot_lose_a_rack_is_detected() {
         // The same machines lose power, but the brokers have no `broker.rack`.
         let mut without_racks = Plan::draw_racks(POWER_LOSS);
         without_racks.balancer.as_mut().unwrap().racks = 0;
-        check(&without_racks, "unavailable", "Produce");
+        check(&without_racks, "unavailable", "has succeeded for");
 
         mutation::switch_off("vote-return");
         check(&Plan::draw_racks(POWER_LOSS), "rack-missing", "the voters");
