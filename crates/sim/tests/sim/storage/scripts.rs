@@ -44,6 +44,7 @@ pub const ALL: &[fn()] = &[
     truncated_records_never_replace_later_appends,
     a_producer_is_known_after_its_records_are_deleted,
     a_move_leaves_one_log_whenever_the_power_fails,
+    returning::the_identity_of_a_directory_survives_a_power_loss,
     setting_aside::a_diverged_tail_is_durable_once_it_is_set_aside,
     setting_aside::batches_after_a_cut_survive_a_power_loss,
     setting_aside::journal_entries_without_a_segment_survive_a_power_loss,
@@ -399,21 +400,31 @@ fn data_lost_by_a_failed_flush_is_not_trusted_after_a_restart() {
 /// forget that the record between two entries has the largest timestamp (seed 3513 with a full disk).
 #[test]
 fn lookups_are_correct_after_a_torn_index_rebuild() {
-    for (seed, removed) in (0..DISKS).flat_map(|seed| [None, Some("index"), Some("timeindex")].map(|it| (seed, it))) {
-        let has_finished = (1..200).any(|power_fails_at| check_torn_rebuild(seed, power_fails_at, removed));
+    use IndexDamage::{Emptied, Removed};
+    let damages = [None, Some(Removed("index")), Some(Removed("timeindex")), Some(Emptied("timeindex"))];
+    for (seed, damage) in (0..DISKS).flat_map(|seed| damages.map(|damage| (seed, damage))) {
+        let has_finished = (1..200).any(|power_fails_at| check_torn_rebuild(seed, power_fails_at, damage));
         assert!(has_finished, "disk {seed}: the power never lasted to the end of the recovery");
     }
 }
 
+/// What has happened to the index file with this suffix.
+#[derive(Clone, Copy)]
+enum IndexDamage {
+    Removed(&'static str),
+    Emptied(&'static str),
+}
+
 /// Returns whether the recovery ended before the power failed.
-fn check_torn_rebuild(seed: u64, power_fails_at: u64, removed: Option<&str>) -> bool {
+fn check_torn_rebuild(seed: u64, power_fails_at: u64, damage: Option<IndexDamage>) -> bool {
     /// The record with the largest timestamp. It precedes the last indexed record below the recovery point, where the
-    /// next recovery starts to scan.
-    const NEWEST: i64 = 2;
+    /// next recovery starts to scan. Its time index entry lies in the second sector, so that a torn write can lose it.
+    const NEWEST: i64 = 45;
     const FLUSHED: i64 = NEWEST + 2;
     let disk = mount(seed);
     let log_dir = open();
-    let mut log = create(&log_dir);
+    let one_segment = Arc::new(LogConfig { segment_bytes: 1 << 20, ..LogConfig::clone(&config()) });
+    let mut log = log_dir.create(&name(), TopicId::from_random([1; 16]), one_segment).expect("created");
     let append = |log: &mut Log, offset| {
         let timestamp = if offset == NEWEST { 9000 } else { 1000 + offset };
         log.append_as_leader(&batch_of(offset, timestamp, 40)).expect("appended");
@@ -427,18 +438,21 @@ fn check_torn_rebuild(seed: u64, power_fails_at: u64, removed: Option<&str>) -> 
     drop(log);
     disk.lose_power();
     disk.restore_power();
-    if let Some(suffix) = removed {
-        let directory = Path::new(DIRECTORY).join("orders-0");
-        fs::remove_file(directory.join(format!("{:020}.{suffix}", 0))).expect("the file exists");
-        fs::sync_dir(&directory).expect("the disk works");
+    let directory = Path::new(DIRECTORY).join("orders-0");
+    let path = |suffix| directory.join(format!("{:020}.{suffix}", 0));
+    match damage {
+        Some(IndexDamage::Removed(suffix)) => fs::remove_file(path(suffix)).expect("the file exists"),
+        Some(IndexDamage::Emptied(suffix)) => fs::write_atomically(&path(suffix), b"").expect("written"),
+        None => {}
     }
+    fs::sync_dir(&directory).expect("the disk works");
     disk.set_faults(Faults { power_fails_at: Some(power_fails_at), ..Faults::default() });
     let has_finished = try_load().is_ok();
     disk.lose_power();
     let (_, loaded) = load(&disk);
     let log = loaded.log;
     let end = log.log_end_offset();
-    for (timestamp, expected) in [(1000, 0), (1001, 1), (1002, NEWEST), (9000, NEWEST)] {
+    for (timestamp, expected) in [(1000, 0), (1001, 1), (1000 + NEWEST, NEWEST), (9000, NEWEST)] {
         let found = log.reader().offset_for_timestamp(TimestampMs(timestamp), end).expect("readable");
         let found = found.map(|found| found.offset.value());
         assert_eq!(found, Some(expected), "disk {seed}, power failure {power_fails_at}, since {timestamp}");

@@ -119,6 +119,7 @@ const EXEMPTIONS: &[(&str, &str, &str)] = &[
     ("directory", "closing.rs sync: batch.finish()", FLUSHES_DRIVE),
     ("directory", "sync_together: batch.finish()", FLUSHES_DRIVE),
     ("log", "sync_files_of: ", "the segment is empty, and the first flush syncs it"),
+    ("vltava-segments-AQEBAQEBQQGBAQEBAQEBAQ", "sync_files_of: ", "recovery writes a missing or torn list again"),
     ("directory", "change_features: ", ANOTHER_FOLLOWS),
     ("vltava-live-journals", "live_files.rs ", DETECTS_DAMAGE),
     ("directory", "live_files.rs ", DETECTS_DAMAGE),

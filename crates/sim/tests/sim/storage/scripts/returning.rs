@@ -52,6 +52,17 @@ fn an_interrupted_return_is_complete_or_can_be_undone() {
     }
 }
 
+#[test]
+pub fn the_identity_of_a_directory_survives_a_power_loss() {
+    for seed in 0..DISKS {
+        let disk = mount(seed);
+        open().write_meta_properties(&identity()).expect("written");
+        disk.lose_power();
+        disk.restore_power();
+        assert_eq!(open().meta_properties(), Some(identity()), "disk {seed}");
+    }
+}
+
 /// A broker's directory after a clean stop. On every other disk, the log's last segment is empty.
 fn stopped(seed: u64) -> SimDisk {
     let disk = mount(seed);
