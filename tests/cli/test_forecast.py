@@ -224,16 +224,20 @@ def test_a_reset_of_a_stream_application_has_no_undo_that_loses_its_state(own, s
     assert committed(own, "stateless") == [2, 5]
 
     assert "is that its application.id?" in shell.run("streams reset ap -t clicks").stderr
+    said = shell.run("streams reset ap --execute", 1).stderr
+    assert "is that its application.id?" in said and "there is nothing to reset" in said
 
 
-def test_a_dry_run_of_a_reset_says_that_the_group_has_members(own, shell):
+def test_a_reset_of_a_group_with_members_says_so_and_has_no_undo(own, shell):
     create_topic(own, "busy")
+    produce(own, "busy", [{"value": "x"}])
     commit(own, "readers", "busy", [0])
     assert "members" not in shell.run("groups reset readers --to latest").stderr
     with consumer(own, "readers") as member:
         member.subscribe(["busy"])
         wait_for("an assignment", lambda: member.poll(0.1) or member.assignment())
         assert "readers has members; stop them" in shell.run("groups reset readers --to latest").stderr
+        assert "to undo" not in shell.run("groups reset readers --to latest --execute", 1).stderr
 
 
 @pytest.mark.long

@@ -48,11 +48,13 @@ impl ResetOptions {
         let kind = reset::kind_of(admin, group).await?;
         let plan = reset::plan_chosen(admin, group, kind, &self.topics, &self.partitions, target, console).await?;
         let change = Change::Reset { group: group.to_owned(), plan: plan.clone() };
-        changing::announce(&[change], self.execute, admin, common, console).await?;
+        // The coordinator refuses to reset a group with members, so there will be nothing to undo.
+        let has_members = Group::describe(admin, group).await.is_ok_and(|it| !it.members.is_empty());
+        changing::announce(&[change], self.execute && !has_members, admin, common, console).await?;
         if self.execute {
             reset::apply(admin, group, kind, &reset::new_offsets(&plan)).await?;
         } else {
-            if Group::describe(admin, group).await.is_ok_and(|it| !it.members.is_empty()) {
+            if has_members {
                 console.complain(format_args!("warning: {group} has members; stop them before you add --execute"))?;
             }
             console.complain("nothing is changed without --execute")?;
