@@ -410,6 +410,7 @@ def test_a_forecast_counts_the_points_that_a_shorter_grace_period_deletes(start,
         topic.write(5, 100)
         wait_point(files)
     said = spawn(cluster, f"topics delete {topic.name} --timeout 60").communicate()[1]
+    assert "no undo restores the records since the last backup point" in said
     [undo] = re.findall("to undo: vltava (.*)", said)
     run_vltava(*undo.split())
     topic.assert_readable()
@@ -421,6 +422,18 @@ def test_a_forecast_counts_the_points_that_a_shorter_grace_period_deletes(start,
     [lost] = re.findall(r"the backup will lose (\d+) points", spawn(cluster, shorten).communicate()[1])
     assert int(lost) == before - 1
     wait_for("the expiry", lambda: len(points(files)) == 1, 60)
+
+
+@pytest.mark.long
+def test_a_reset_of_a_stream_application_has_no_undo_from_an_older_backup(start, files):
+    cluster = start(files, **BACKUP)
+    for topic in ("clicks", "app-counts-changelog"):
+        vltava(cluster, "produce", topic, "x")
+    vltava(cluster, "groups", "reset", "app", "--topic", "clicks", "--to", "latest", "--execute")
+    wait_point(files)
+    wait_point(files)
+    said = spawn(cluster, "streams reset app --execute --timeout 60").communicate()[1]
+    assert "app-counts-changelog will lose" in said and "to undo" not in said, said
 
 
 @pytest.mark.long

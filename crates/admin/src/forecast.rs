@@ -129,7 +129,7 @@ pub fn forecast(changes: &[Change], facts: &Facts) -> Forecast {
     let harmful = BTreeSet::from_iter(effects.iter().flat_map(|effect| &effect.causes));
     let (mut undo, mut lasting) = (vec![], vec![]);
     let undoes_harm = harmful.into_iter().any(|index| !undo::commands(&changes[*index], facts).is_empty());
-    if undoes_harm && !undo::would_resume_without_state(changes, facts) {
+    if undoes_harm && !undo::would_resume_without_state(changes) {
         undo.extend(changes.iter().rev().flat_map(|change| undo::commands(change, facts)));
         lasting.extend(changes.iter().filter_map(|change| undo::lasting(change, facts)).map(|it| printable(&it)));
         lasting.dedup();

@@ -64,6 +64,7 @@ pub fn commands(change: &Change, facts: &Facts) -> Vec<Command> {
 pub fn lasting(change: &Change, facts: &Facts) -> Option<String> {
     match change {
         Change::DeleteTopic(name) if commands(change, facts).is_empty() => Some(format!("topic {name}")),
+        Change::DeleteTopic(_) => Some("the records since the last backup point".to_owned()),
         Change::Partitions { topic, .. } => Some(format!("the number of partitions of topic {topic}")),
         Change::DeleteCredential { user, .. } => Some(format!("the password of {user}")),
         Change::Reset { group, plan } if plan.values().any(|change| change.old.is_none()) => {
@@ -73,11 +74,11 @@ pub fn lasting(change: &Change, facts: &Facts) -> Option<String> {
     }
 }
 
-/// Whether the [`commands`] would restore a stream application's offsets without its internal topics. It would then never
-/// process the input that their records came from.
-pub fn would_resume_without_state(changes: &[Change], facts: &Facts) -> bool {
-    let loses_topic = |change: &Change| matches!(change, Change::DeleteTopic(_)) && commands(change, facts).is_empty();
-    changes.iter().any(|change| matches!(change, Change::Reset { .. })) && changes.iter().any(loses_topic)
+/// Whether the [`commands`] would restore a stream application's offsets without its internal topics, or with an older
+/// backup of them. It would then never process the input that the missing records came from.
+pub fn would_resume_without_state(changes: &[Change]) -> bool {
+    changes.iter().any(|change| matches!(change, Change::Reset { .. }))
+        && changes.iter().any(|change| matches!(change, Change::DeleteTopic(_)))
 }
 
 /// An old secret is unknown, and records that were only in the object store do not come back.
