@@ -202,7 +202,7 @@ def test_purges_resets_and_deletions_are_counted_and_undone(own, shell):
     assert numbers(r"lose (\d+) of 20 records .* (\d+) by group workers", said) == [sum(starts(own, "work", 2)), 3]
     shell.run("produce work x")
     said = shell.run("topics delete work").stderr
-    assert "all 13 records" in said and "in use" not in said
+    assert "all 13 records" in said and "used by" not in said
 
 
 def test_a_reset_of_a_stream_application_has_no_undo_that_loses_its_state(own, shell):
@@ -347,6 +347,7 @@ def test_the_clients_that_an_acl_locks_out_are_named(make_cluster, tmp_path):
     wait_for("the right", lambda: alice.run("acls list", None).returncode == 0)
     said = alice.run(f"apply -f {tmp_path}/f.yaml --yes --allow-destructive", 1).stderr
     assert "you (User:alice) will no longer change ACLs" in said and "nothing was changed" in said
+    assert "an administrator who is not locked out" in alice.run("acls deny alice alter --cluster").stderr
 
 
 @pytest.mark.long

@@ -410,7 +410,7 @@ def test_a_forecast_counts_the_points_that_a_shorter_grace_period_deletes(start,
         topic.write(5, 100)
         wait_point(files)
     said = spawn(cluster, f"topics delete {topic.name} --timeout 60").communicate()[1]
-    assert "no undo restores the records since the last backup point" in said
+    assert "newer than the last backup point" in said
     [undo] = re.findall("to undo: vltava (.*)", said)
     run_vltava(*undo.split())
     topic.assert_readable()

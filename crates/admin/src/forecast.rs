@@ -34,6 +34,9 @@ pub use undo::Command;
 /// The most effects that are shown.
 const MAX_WARNINGS: usize = 20;
 
+const LIMITS_OF_A_RESTORE: &str = "a restore brings back no topic, record, offset or config that is newer than the last \
+                                   backup point. Stop the topic's producers and consumers before you run one";
+
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Change {
@@ -149,6 +152,9 @@ impl Forecast {
         }
         if !self.lasting.is_empty() {
             shown.push(format!("no undo restores {}", some_of(&self.lasting)));
+        }
+        if self.undo.iter().any(Command::restores_backup) {
+            shown.push(LIMITS_OF_A_RESTORE.to_owned());
         }
         shown
     }

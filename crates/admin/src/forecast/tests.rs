@@ -157,6 +157,19 @@ fn a_silent_leader_does_not_make_a_deletion_look_harmless() {
 }
 
 #[test]
+fn the_undo_of_a_deletion_names_the_limits_of_the_backup() {
+    let mut facts = cluster();
+    facts.has_backup = true;
+    let expected = expect![[r#"
+        topic t will lose all 100 records (1000 B) at once; not yet read: 70 by group billing
+        topic t was recently used by client "shop" (ann at 10.0.0.7)
+        a restore brings back no topic, record, offset or config that is newer than the last backup point. Stop the topic's producers and consumers before you run one
+        vltava restore --deleted --topics=t
+    "#]];
+    expected.assert_eq(&said(&["t", "mistyped"].map(|name| Change::DeleteTopic(name.to_owned())), &facts));
+}
+
+#[test]
 fn the_caller_is_locked_out_only_if_every_client_like_it_is() {
     let change = [configs("default max.connections.per.ip=0 max.connections.per.ip.overrides=10.0.0.7:9")];
     let mut facts = cluster();

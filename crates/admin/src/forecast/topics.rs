@@ -65,7 +65,7 @@ fn deletion(name: &str, facts: &Facts) -> Vec<String> {
     let mut texts = Vec::from_iter(Records::all(topic).map(|records| loss(name, &records, "at once")));
     let users = Vec::from_iter(facts.applications().filter(|it| it.writes.contains(name) || it.reads.contains(name)));
     if !users.is_empty() {
-        texts.push(format!("topic {name} is in use by {}", name_clients(&users)));
+        texts.push(format!("topic {name} was recently used by {}", name_clients(&users)));
     }
     texts
 }

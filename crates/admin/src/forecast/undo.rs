@@ -12,6 +12,8 @@ use crate::apply::HIDDEN;
 use crate::events::printable;
 use crate::health::shell_words;
 
+const RESTORE: &str = "restore";
+
 /// A command of `vltava`, without the options that select the cluster.
 #[derive(Debug)]
 pub struct Command {
@@ -21,6 +23,10 @@ pub struct Command {
 }
 
 impl Command {
+    pub(super) fn restores_backup(&self) -> bool {
+        self.name == RESTORE
+    }
+
     pub(super) fn line(&self, connection: &[String]) -> String {
         let options = [&self.options[..], connection].concat();
         let words = if self.operands.iter().any(|operand| operand.starts_with('-')) {
@@ -40,7 +46,7 @@ pub fn commands(change: &Change, facts: &Facts) -> Vec<Command> {
             let is_included = facts.configs.topics.get(name).is_some_and(|levels| !levels.is_on(BACKUP_EXCLUDE));
             let options = vec!["--deleted".to_owned(), format!("--topics={name}")];
             if facts.has_backup && is_included {
-                vec![Command { name: "restore", operands: vec![], options }]
+                vec![Command { name: RESTORE, operands: vec![], options }]
             } else {
                 vec![]
             }
@@ -63,8 +69,9 @@ pub fn commands(change: &Change, facts: &Facts) -> Vec<Command> {
 /// What stays changed after the [`commands`].
 pub fn lasting(change: &Change, facts: &Facts) -> Option<String> {
     match change {
-        Change::DeleteTopic(name) if commands(change, facts).is_empty() => Some(format!("topic {name}")),
-        Change::DeleteTopic(_) => Some("the records since the last backup point".to_owned()),
+        Change::DeleteTopic(name) if facts.topics.contains_key(name) && commands(change, facts).is_empty() => {
+            Some(format!("topic {name}"))
+        }
         Change::Partitions { topic, .. } => Some(format!("the number of partitions of topic {topic}")),
         Change::DeleteCredential { user, .. } => Some(format!("the password of {user}")),
         Change::Reset { group, plan } if plan.values().any(|change| change.old.is_none()) => {

@@ -79,6 +79,9 @@ pub(super) fn show_undo(forecast: &Forecast, common: &Common, console: &mut Cons
     for command in forecast.undo_lines(&common.connection_options()) {
         console.complain(format_args!("to undo: {command}"))?;
     }
+    if !forecast.undo.is_empty() && forecast.effects.iter().any(|effect| effect.locks_out_caller) {
+        console.complain("note: the undo needs an administrator who is not locked out")?;
+    }
     Ok(())
 }
 
