@@ -163,7 +163,9 @@ class RunningConsumer:
 
 def end_offset(consumer: Consumer, partition: TopicPartition, timeout: float = 30.0) -> int:
     """Waits until a new leader knows its high watermark (KIP-207). The Java client does so itself, unlike librdkafka."""
-    pending = (KafkaError.OFFSET_NOT_AVAILABLE, KafkaError.LEADER_NOT_AVAILABLE, KafkaError.NOT_LEADER_FOR_PARTITION)
+    # The client drops its requests to a stopped broker when newer metadata no longer lists it.
+    pending = (KafkaError.OFFSET_NOT_AVAILABLE, KafkaError.LEADER_NOT_AVAILABLE, KafkaError.NOT_LEADER_FOR_PARTITION,
+               KafkaError._DESTROY_BROKER)
     deadline = time.monotonic() + timeout
     while True:
         try:

@@ -82,6 +82,9 @@ def test_a_stopping_leader_is_replaced_by_the_follower_that_has_caught_up(cluste
     controller = cluster.broker(cluster.controller())
     leader, lagging = cluster.others(controller)
     written = write_while_paused(cluster, leader, lagging, controller)
+    # A shutdown waits only five seconds, in which a slow machine may not copy all records.
+    end_offset = f'vltava_log_end_offset{{topic="{TOPIC}"'
+    wait_for("the follower to catch up", lambda: controller.metric(end_offset) == RECORDS)
     leader.signal(signal.SIGTERM)
     wait_for("the election", lambda: cluster.topic_as_known_by(controller, TOPIC)[0]["leader"] != leader.node_id)
     lagging.resume()
