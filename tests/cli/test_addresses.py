@@ -19,6 +19,7 @@ def broker(tmp_path_factory):
         yield cluster.brokers[0]
 
 
+@pytest.mark.long
 def test_a_protocol_and_one_wrong_port_are_passed_over(broker):
     shell = Shell(f"127.0.0.1:{broker.http_port}, PLAINTEXT://{broker.address},")
     assert [shell.run(line).stdout for line in CLIENTS][-1] == "secret\n"

@@ -122,6 +122,7 @@ def test_the_throttles_of_users_stay(shell, cluster):
     assert [shell.rows(f"configs describe {entity}") for entity in entities] == before
 
 
+@pytest.mark.long
 def test_the_controller_completes_the_drain_of_a_killed_command(shell, cluster):
     with slow_move(shell, DRAIN) as (process, partition):
         process.kill()

@@ -271,6 +271,7 @@ def test_performance_tools_tell_the_same_figures_in_the_same_form(run, topic, si
     assert all(re.fullmatch(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d:\d{3}", date) for date in fields[:2])
 
 
+@pytest.mark.long
 def test_throughput_is_bounded(run, topic):
     started = time.monotonic()
     run(OURS, f"kafka-producer-perf-test --topic {topic} --num-records 300 --record-size 10 --throughput 100")

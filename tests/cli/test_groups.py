@@ -60,6 +60,7 @@ def test_describe_offsets_state_and_members_of_a_stopped_group(compare, group):
     compare(f"kafka-consumer-groups --describe --group {group} --members --verbose", code=0)
 
 
+@pytest.mark.long
 def test_describe_members_of_a_running_group(compare, committed, bootstrap):
     consumers = []
     try:

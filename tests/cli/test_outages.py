@@ -157,6 +157,7 @@ def test_a_server_that_never_answers(silent_server, lines):
         assert (done.returncode, said.count(cause)) == (1, 1), done
 
 
+@pytest.mark.long
 def test_kafkas_tools_and_a_server_that_never_answers(silent_server, tmp_path):
     for done in run_kafka_tools(silent_server, tmp_path):
         assert re.search("Timed out|[Tt]imeout|after 2000 ms", done.stdout + done.stderr), done

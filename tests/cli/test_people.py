@@ -94,6 +94,7 @@ def test_partitions_and_nodes(topic):
     rows("reassign", "list")
 
 
+@pytest.mark.long
 def test_nobody_answers():
     for arguments in (["topics", "list"], ["quorum"]):
         done = vltava(*arguments, server="127.0.0.1:1", code=1)

@@ -3,12 +3,15 @@
 import re
 import shlex
 
+import pytest
+
 from harness.doctor import is_about_load
 from harness.processes import Cluster, running, wait_for
 
 from shell import Shell
 
 
+@pytest.mark.long
 def test_the_advice_on_replication_and_commit_times(tmp_path):
     with running(Cluster(tmp_path, 3, default_replication_factor="1", min_insync_replicas="1")) as cluster:
         shell = Shell(cluster.bootstrap)

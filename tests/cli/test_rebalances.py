@@ -44,6 +44,7 @@ def line_with(cluster, group, *words):
     return wait_for(f"a line with {words}", find)[-1]
 
 
+@pytest.mark.long(except_ids=["classic"])
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
 def test_the_blocker_and_the_causes_are_named(cluster, protocol):
     busy = member(cluster, protocol, "busy", protocol)

@@ -103,6 +103,7 @@ def test_the_offsets_of_kafkas_dead_letters_are_trusted_by_default(address):
     assert redrive(queue) == {"sent": 1, "duplicates": 1}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("name", "copy"), [("offset", None), ("content", "job")])
 def test_kafkas_dead_letter_is_no_duplicate_of_one_from_an_earlier_topic(address, name, copy):
     queue = Queue(address, name).create()
@@ -117,6 +118,7 @@ def test_kafkas_dead_letter_is_no_duplicate_of_one_from_an_earlier_topic(address
         queue.shell.run(f"topics create {name} --partitions 1")
 
 
+@pytest.mark.long
 def test_a_duplicate_of_kafkas_dead_letter_is_named_unless_its_topic_is_gone(address):
     queue = Queue(address, "refilled").create()
     queue.shell.run("produce refilled job")
@@ -130,6 +132,7 @@ def test_a_duplicate_of_kafkas_dead_letter_is_named_unless_its_topic_is_gone(add
     assert redrive(queue, code=1) == {"failed": 1}
 
 
+@pytest.mark.long
 def test_kafkas_dead_letters_of_an_earlier_topic_are_still_duplicates_of_each_other(address):
     queue = Queue(address, "behind").create()
     first, last = (letter(queue, offset, "job", **{"vltava.copied": "false"}) for offset in (0, 1))
@@ -142,6 +145,7 @@ def test_kafkas_dead_letters_of_an_earlier_topic_are_still_duplicates_of_each_ot
     assert redrive(queue, "--allow-topic behind") == {"duplicates": 1}
 
 
+@pytest.mark.long
 def test_what_cannot_be_sent_is_named(address):
     queue = Queue(address, "gone").create()
     queue.produce([letter(queue, 7, None, **{"vltava.copied": "false"}), letter(queue, 1, "b", topic="absent"),
@@ -166,6 +170,7 @@ def values(queue):
     return [record["value"] for record in queue.records()]
 
 
+@pytest.mark.long
 def test_only_the_queues_topics_are_read_and_written(address):
     queue, other = Queue(address, "own").create(), Queue(address, "foreign").create()
     other.shell.run("produce foreign secret")
@@ -178,6 +183,7 @@ def test_only_the_queues_topics_are_read_and_written(address):
     assert values(other) == ["secret", "b", "secret"]
 
 
+@pytest.mark.long
 def test_a_compacted_topic_gets_old_values_only_on_request(address):
     queue, other = Queue(address, "table").create(), Queue(address, "retries").create()
     queue.shell.run("configs set topic table cleanup.policy=compact,delete")
@@ -227,6 +233,7 @@ def test_destinations_are_checked_for_a_user_who_may_describe_neither_the_queue_
         assert "give the user DescribeConfigs on" in table.shell.run("queues redrive table --to listed", 1).stderr
 
 
+@pytest.mark.long
 def test_ranges_in_any_order_send_each_record_once_at_their_rate(address):
     queue, start = Queue(address, "ranges").create(), int(time.time()) - 100
     queue.produce([letter(queue, it, str(it)) | {"timestamp": (start + it) * 1000} for it in range(12)], "dlq.ranges")

@@ -19,6 +19,7 @@ def offsets(shell, group):
     return [row["offset"] for row in shell.rows(f"groups describe {group}")]
 
 
+@pytest.mark.long
 def test_one_bad_record_is_skipped(shell):
     shell.run("groups reset skipping --topic reset-a --to 2 --execute")
     planned = shell.rows("groups reset skipping --partition 1 --to +1")

@@ -44,6 +44,7 @@ def test_views_with_and_without_members(compare, twins):
     compare(f"kafka-consumer-groups --describe --group {queue.name}")
 
 
+@pytest.mark.long
 def test_resets_and_deletions(compare, twins):
     twins("share-reset")
     name = "{me}-share-reset"
@@ -72,6 +73,7 @@ def test_the_resets_that_are_newer_than_kafkas_tools_of_this_suite(bootstrap, tm
     queue.expect(lag=3)
 
 
+@pytest.mark.long
 def test_the_console_share_consumer(compare, twins):
     queues = twins("share-console")
     line = "kafka-console-share-consumer --topic {me}-share-console --group {me}-share-console --timeout-ms 60000"
@@ -85,6 +87,7 @@ def test_the_console_share_consumer(compare, twins):
         queue.expect(lag=0, dead=3)
 
 
+@pytest.mark.long
 def test_the_performance_test(compare, twins):
     queues = twins("share-perf")
     line = "kafka-share-consumer-perf-test --topic {me}-share-perf --group {me}-share-perf"

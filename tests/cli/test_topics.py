@@ -2,6 +2,8 @@
 
 import re
 
+import pytest
+
 from conftest import run_ours
 
 
@@ -23,6 +25,7 @@ def test_a_topic_is_created_described_grown_and_deleted(compare):
     compare("kafka-topics --describe --topic {me}-life --if-exists", code=0)
 
 
+@pytest.mark.long
 def test_topics_are_listed_by_pattern(compare):
     for name in ("list.a", "list_b", "list-c"):
         compare(f"kafka-topics --create --topic {{me}}-{name} --replica-assignment 1", code=0)

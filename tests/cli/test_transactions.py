@@ -58,6 +58,7 @@ def test_mistakes_fail_as_in_kafkas_tool(compare):
         compare(f"kafka-transactions {line}", code=1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("name", "line"), [
     ("marker", "abort --topic {me}-marker --partition 0 --start-offset 0"),
     ("fence", "forceTerminateTransaction --transactionalId {me}-fence"),

@@ -28,6 +28,7 @@ def flip_bit(broker: Broker) -> str:
     return f"{segment.name} of broker {broker.node_id}"
 
 
+@pytest.mark.long(except_ids=["leader"])
 @pytest.mark.parametrize("role", ["follower", "leader"])
 def test_a_flipped_bit_is_found_and_repaired_under_load(make_cluster, report, monkeypatch, role):
     monkeypatch.setenv("VLTAVA_LOG", "info,openraft=warn,vltava_replica::partition::role=debug")

@@ -99,6 +99,7 @@ def test_a_drain_that_was_broken_off_goes_on(make_cluster):
     assert again.returncode == 0 and "no replica is left on 4" in again.stderr
 
 
+@pytest.mark.long
 def test_a_drain_outlasts_the_death_of_its_broker_which_was_the_controller(make_cluster):
     cluster = make_cluster(min_insync_replicas="1", vltava_balancer_max_disk_percent="100",
                            default_replication_factor="3")

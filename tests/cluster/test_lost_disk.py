@@ -2,6 +2,8 @@
 
 import time
 
+import pytest
+
 from harness import doctor
 from harness.history import RunningProducer, check, read_all
 from harness.log_files import assert_replicas_identical
@@ -45,6 +47,7 @@ def test_a_broker_with_an_emptied_directory_is_refilled(cluster, report):
     assert_replicas_identical(cluster, TOPIC, 3)
 
 
+@pytest.mark.long
 def test_a_broker_restarted_after_sigkill_recovers_and_rejoins(cluster, report):
     create_topic(cluster, TOPIC, partitions=3)
     producer = RunningProducer(cluster.bootstrap, TOPIC, per_second=2_000).start()

@@ -2,6 +2,8 @@
 
 import time
 
+import pytest
+
 from harness import doctor
 from harness.history import RunningConsumer, RunningProducer, check, read_all
 from harness.log_files import assert_replicas_identical
@@ -17,6 +19,7 @@ def wait_for_writes(producer: RunningProducer, moment: float) -> None:
         wait_for(f"writes on partition {partition}", lambda: producer.produced_after(moment, partition), timeout=60)
 
 
+@pytest.mark.long
 def test_brokers_beside_a_controller_survive_each_others_death(make_cluster, report):
     cluster = make_cluster(2, separate_controller=True, default_replication_factor="2", **SHORT_REBALANCE_DELAY)
     (controller,) = cluster.controllers

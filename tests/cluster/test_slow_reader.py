@@ -97,7 +97,7 @@ def read_at(cluster, offset: int) -> bytes:
     return message.value()
 
 
-@pytest.mark.long(except_ids=["sent from files"])
+@pytest.mark.long
 @pytest.mark.parametrize("is_checked", [True, False], ids=["sent from files", "read through memory"])
 def test_slow_readers_hold_up_nobody_and_cost_little_memory(make_cluster, report, is_checked):
     """A broker sends from files what it has checked. What an earlier process wrote passes through its memory first."""

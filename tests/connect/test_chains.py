@@ -333,7 +333,8 @@ def run(worker, connectors, counts):
     return [worker.task(name) for name in names]
 
 
-@pytest.mark.parametrize("batch", [0, *(pytest.param(number, marks=pytest.mark.long) for number in range(1, 11))])
+@pytest.mark.long
+@pytest.mark.parametrize("batch", range(11))
 def test_a_chain_ends_equal_or_refused(make_worker, cluster, database, batch):
     rng, registry = random.Random(f"{SEED} {batch}"), Registry(cluster.brokers[0])
     drawn = [*([] if batch else PINNED), *(draw_chain(rng) for _ in range(40 if batch else 6))]

@@ -344,6 +344,7 @@ def test_a_new_key_does_not_get_another_rows_toast_values(worker, cluster, sourc
     assert "gap in the data: table public.t has another key" in worker.log_text()
 
 
+@pytest.mark.long
 def test_keys_that_rows_can_share(worker, cluster, source, name):
     source.sql("""
         CREATE TABLE t (id int PRIMARY KEY DEFERRABLE, n int); INSERT INTO t VALUES (1), (2), (3);
@@ -361,6 +362,7 @@ def test_keys_that_rows_can_share(worker, cluster, source, name):
     assert [change.key for change in topics["public.u"] + topics["public.v"]] == [None, None, {"a": 1}]
 
 
+@pytest.mark.long
 def test_unchanged_values_of_partitions_and_decimal_arrays(worker, cluster, source, name):
     source.sql("""
         CREATE TABLE t (id int PRIMARY KEY, note text) PARTITION BY RANGE (id); ALTER TABLE t REPLICA IDENTITY FULL;

@@ -142,9 +142,8 @@ def differences(ours, theirs, path=""):
         yield f"{path}: {json.dumps(ours):.200} is not Debezium's {json.dumps(theirs):.200}"
 
 
-@pytest.mark.parametrize(
-    "mode", [mode if mode == "default" else pytest.param(mode, marks=pytest.mark.long) for mode in MODES]
-)
+@pytest.mark.long
+@pytest.mark.parametrize("mode", MODES)
 def test_records_equal_debeziums(debezium, make_worker, cluster, database, mode):
     source, generator = database.create(f"equal_{mode}"), random.Random(mode)
     source.sql(change_cases.tables(generator))

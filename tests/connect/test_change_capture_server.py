@@ -35,7 +35,8 @@ def source(database, name):
     return database.create(name)
 
 
-@pytest.mark.parametrize("is_watching", [False, pytest.param(True, marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("is_watching", [False, True])
 def test_a_restore_stays_a_loss(worker, cluster, make_server, is_watching):
     """The new WAL grows past the offset, before or after the connector has seen that it is short."""
     server, name = make_server(), f"restored_{is_watching}".lower()
@@ -142,6 +143,7 @@ def test_a_snapshot_on_an_older_slot_tells_a_restore_from_a_restart(worker, clus
     wait_for("the gap", lambda: "may be skipped" in gaps(worker, name), TIMEOUT)
 
 
+@pytest.mark.long
 def test_a_failover_that_loses_nothing_captured_goes_on(worker, cluster, make_server, name):
     server = make_server()
     server.sql(f"{TABLE} CREATE TABLE other (id int PRIMARY KEY)")
@@ -159,6 +161,7 @@ def test_a_failover_that_loses_nothing_captured_goes_on(worker, cluster, make_se
     assert events(cluster, name) == [("r", 1), ("c", 2), ("c", 3)] and not worker.task(name)["gaps"]
 
 
+@pytest.mark.long
 def test_the_newest_server_sends_generated_columns_and_skips_a_missing_publication(worker, cluster, make_server, name):
     server = make_server("newest")
     server.sql("""CREATE TABLE t (id int PRIMARY KEY, twice int GENERATED ALWAYS AS (2 * id) STORED);
@@ -177,6 +180,7 @@ def test_the_newest_server_sends_generated_columns_and_skips_a_missing_publicati
     assert "public.t" in gaps(worker, name)
 
 
+@pytest.mark.long
 def test_an_identity_that_would_break_updates_is_not_set(worker, source, name):
     source.sql("""CREATE TABLE t (id int PRIMARY KEY, n int, private text); CREATE TABLE u (LIKE t INCLUDING ALL);
         ALTER TABLE u REPLICA IDENTITY FULL; CREATE PUBLICATION other FOR TABLE t (id, n), u WHERE (n > 0)""")
@@ -186,6 +190,7 @@ def test_an_identity_that_would_break_updates_is_not_set(worker, source, name):
         source.sql("UPDATE t SET n = 1; UPDATE u SET n = 1")
 
 
+@pytest.mark.long
 def test_a_start_that_waits_says_so_and_outlasts_a_lock_timeout(worker, cluster, source, name):
     source.sql(f"{TABLE} ALTER DATABASE {name} SET lock_timeout = '200ms'")
     with source.session() as session:

@@ -129,6 +129,7 @@ def test_a_table_that_enters_the_list_is_read(worker, cluster, source, name):
     assert events(cluster, name) == [("r", 1, None)] and not worker.task(name)["gaps"]
 
 
+@pytest.mark.long
 def test_a_migration_is_copied_or_is_a_gap(worker, cluster, database):
     sources = migrate(worker, cluster, database, MIGRATIONS)
     worker.kill()
@@ -142,6 +143,7 @@ def test_a_migration_that_hides_another_is_copied_or_is_a_gap(worker, cluster, d
     migrate(worker, cluster, database, HIDING_MIGRATIONS)
 
 
+@pytest.mark.long
 def test_routine_maintenance_is_no_gap_and_reads_only_what_may_differ(worker, cluster, database):
     sources = {f"routine_{case}": database.create(f"routine_{case}") for case in MAINTENANCE}
     cases = [(*pair, *case) for pair, case in zip(sources.items(), MAINTENANCE.values(), strict=True)]
@@ -161,6 +163,7 @@ def test_routine_maintenance_is_no_gap_and_reads_only_what_may_differ(worker, cl
         assert not task["gaps"] and warning in "".join(task["warnings"]) and bool(warning) == bool(task["warnings"])
 
 
+@pytest.mark.long
 def test_a_wider_key_is_a_gap_only_if_its_bytes_change_and_its_topic_depends_on_them(worker, database):
     schemas = {"key.converter": "org.apache.kafka.connect.json.JsonConverter"}
     single = {"topic.creation.default.partitions": 1, "topic.creation.default.replication.factor": 1}
@@ -221,6 +224,7 @@ def expect_gaps(worker, name, count):
     assert bool(worker.task(name)["last_gap"]) == bool(count)
 
 
+@pytest.mark.long
 def test_a_backfill_clears_only_the_gaps_that_it_repairs(worker, source, name):
     source.sql(f"{PLAIN}; CREATE TABLE u (LIKE t INCLUDING ALL); INSERT INTO t VALUES (1)")
     reconfigure(worker, source, name, {"snapshot.mode": "no_data"})
@@ -522,7 +526,8 @@ def test_signals_start_pause_and_stop_incremental_snapshots(worker, cluster, sou
     assert worker.task(name)["last_error"] is None
 
 
-@pytest.mark.parametrize("kind", ["standalone", pytest.param("distributed", marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("kind", ["standalone", "distributed"])
 def test_the_command_starts_a_snapshot_that_continues_after_a_failure(make_worker, cluster, database, kind):
     name, source = f"command_{kind}", database.create(f"command_{kind}")
     if kind == "distributed":
@@ -546,6 +551,7 @@ def test_the_command_starts_a_snapshot_that_continues_after_a_failure(make_worke
     assert len(worker.call("GET", f"/connectors/{name}/offsets")[1]["offsets"]) == 1
 
 
+@pytest.mark.long
 def test_generated_columns_are_those_of_the_stream(worker, cluster, source, name):
     source.sql("""CREATE TABLE t (id int PRIMARY KEY, card text, digits text GENERATED ALWAYS AS (card || '') STORED);
         CREATE TABLE u (id int, a text, b text GENERATED ALWAYS AS (lower(a)) STORED, PRIMARY KEY (id, b));

@@ -1,5 +1,6 @@
 """PostgreSQL servers with the certificates that its documentation's recipes make."""
 
+import pytest
 from database import Database
 
 from harness.connect import TIMEOUT
@@ -8,6 +9,7 @@ from harness.processes import wait_for
 NEW_KEY = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
 
 
+@pytest.mark.long
 def test_a_version_1_certificate(make_worker, name):
     database = Database()
     try:

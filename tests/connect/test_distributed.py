@@ -146,7 +146,8 @@ def test_a_lost_workers_tasks_wait_for_its_return_and_then_move(make_worker, clu
     assert lines(cluster, name, 3) == ["1", "2", "3"]
 
 
-@pytest.mark.parametrize("exactly_once", ["disabled", pytest.param("enabled", marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("exactly_once", ["disabled", "enabled"])
 def test_a_paused_workers_records_do_not_follow_its_successors(make_worker, cluster, tmp_path, exactly_once):
     """The first worker holds a record in its producer when it is paused."""
     name = f"paused-{exactly_once}"

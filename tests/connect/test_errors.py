@@ -35,7 +35,7 @@ def wait_for_task(worker, connector, **fields):
     return wait_for(f"{connector} to have {fields}", matching, TIMEOUT)
 
 
-@pytest.mark.long(except_ids=["disabled"])
+@pytest.mark.long
 @MODES
 def test_source_accounts_for_each_line(make_worker, cluster, tmp_path, name, exactly_once):
     """Seeded lines fail in a transform, the producer and the broker. Leading zeros make a valid number long."""

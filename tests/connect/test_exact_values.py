@@ -106,6 +106,7 @@ def test_a_local_timestamp_gets_no_zone(make_worker, cluster, tmp_path):
     expect_text(tmp_path / "plain", "Struct{id=1,v=12:00:00.123456}\n")
 
 
+@pytest.mark.long
 def test_protobuf_names_its_times_but_keeps_the_id_of_a_registered_key(make_worker, cluster, database):
     """Without `connect.meta.data`, the converter writes the schemas that Confluent's does."""
     origin, registry, topic = database.create("named"), Registry(cluster.brokers[0]), "named.public.t"
@@ -145,7 +146,8 @@ TIME_ARRAYS = """id int PRIMARY KEY, day date, days date[], times time[], stamps
 UNWRAP = {"type": "ExtractNewRecordState"}
 
 
-@pytest.mark.parametrize("precision", ["adaptive", pytest.param("connect", marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("precision", ["adaptive", "connect"])
 def test_a_captured_row_keeps_its_arrays_through_protobuf(make_worker, cluster, database, precision):
     """The source or the sink unwraps the envelopes, for a table that exists or that the sink creates."""
     name, url = f"arrays_{precision}", cluster.brokers[0].registry_url

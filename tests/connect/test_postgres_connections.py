@@ -39,6 +39,7 @@ def session_states(pooled, count):
     return states
 
 
+@pytest.mark.long
 def test_a_sink_behind_a_pooler_leaves_other_applications_alone(make_worker, cluster, database, name):
     with pooler(database.create(name), 3) as pooled:
         pooled.sql(f"CREATE SCHEMA own; CREATE TABLE {name}_copy (id int PRIMARY KEY, at timestamp)")
@@ -234,6 +235,7 @@ def test_a_source_of_all_tables_leaves_out_the_table_of_a_sink(make_worker, clus
     assert "vltava_moved_rows" not in worker.log_text()
 
 
+@pytest.mark.long
 def test_a_sink_passes_over_a_host_that_does_not_answer(make_worker, cluster, database, name):
     database.sql(f"CREATE TABLE {name}_copy (id int)")
     send(cluster, name, {"id": 1})

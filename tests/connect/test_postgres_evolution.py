@@ -93,6 +93,7 @@ def test_a_text_key_keeps_the_count_of_days_that_earlier_releases_wrote(make_wor
     expect_rows(database, f"SELECT * FROM {name}", "20000|2")
 
 
+@pytest.mark.long
 def test_a_key_that_earlier_releases_respelled_adds_no_second_row(make_worker, cluster, database, name):
     database.sql(f"CREATE TABLE {name} (id uuid PRIMARY KEY); INSERT INTO {name} VALUES ('{UUID}')")
     send(cluster, name, {"id": ("string", UUID.upper())})
@@ -106,6 +107,7 @@ def test_a_key_that_earlier_releases_respelled_adds_no_second_row(make_worker, c
     expect_rows(database, f"SELECT id FROM {name} WHERE id <> lower(id)", UUID.upper())
 
 
+@pytest.mark.long
 def test_captured_text_is_not_respelled_and_a_reread_column_is_no_gap(make_worker, database, name):
     own, other, columns = f"{name}_own", f"{name}_other", "id integer PRIMARY KEY, price double precision, token uuid"
     database.sql(f"""CREATE TABLE {name} (id integer PRIMARY KEY, price numeric, token uuid);
@@ -124,6 +126,7 @@ def test_captured_text_is_not_respelled_and_a_reread_column_is_no_gap(make_worke
     assert [worker.task(connector)["gaps"] for connector in (name, own, other)] == [0, 0, 1]
 
 
+@pytest.mark.long
 def test_text_in_flattened_rows_without_schemas_is_not_respelled(make_worker, database, name):
     own, other, columns = f"{name}_own", f"{name}_other", "id integer PRIMARY KEY, price double precision, paid boolean"
     database.sql(f"""CREATE TABLE {name} ({columns}); INSERT INTO {name} VALUES (1, 1.5, true);
@@ -140,7 +143,8 @@ def test_text_in_flattened_rows_without_schemas_is_not_respelled(make_worker, da
     assert database.sql(f"SELECT * FROM {other}") == "1|1.5|t"
 
 
-@pytest.mark.parametrize("converters", [{}, pytest.param(WITHOUT_SCHEMAS, marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("converters", [{}, WITHOUT_SCHEMAS])
 def test_text_is_no_decimal(make_worker, database, name, converters):
     copy = f"{name}_copy"
     database.sql(f"""CREATE TABLE {name} (id integer PRIMARY KEY, note text, price numeric);
@@ -157,6 +161,7 @@ def test_text_is_no_decimal(make_worker, database, name, converters):
     expect_respelling(worker, copy, "cost")
 
 
+@pytest.mark.long(except_ids=["without-headers"])
 @pytest.mark.parametrize(
     "steps, has_headers",
     [
@@ -201,6 +206,7 @@ def test_text_is_kept_in_the_key_and_the_old_row_of_a_flattened_envelope(make_wo
     expect_rows(database, f"SELECT * FROM {copy}", f"{UUID.upper()}|no|yes")
 
 
+@pytest.mark.long
 def test_json_that_an_application_derives_with_the_captured_headers_is_accepted(make_worker, cluster, database, name):
     copy, topic = f"{name}_copy", f"{name}.public.{name}"
     database.sql(f"""CREATE TABLE {name} (id integer PRIMARY KEY, note text, at timestamptz);

@@ -140,6 +140,7 @@ def test_an_update_without_a_row_is_a_gap(make_worker, cluster, database, name):
     assert database.sql(f"SELECT * FROM {name}_copy") == "1|new"
 
 
+@pytest.mark.long
 def test_members_of_composites_are_not_rounded(make_worker, cluster, database, name):
     columns = "id serial, one item, many item[], named item_domain, lists item_list[], nested parcel, span seg, s seg[]"
     database.sql(f"""CREATE EXTENSION seg; CREATE TYPE size AS ENUM ('big');
@@ -182,7 +183,8 @@ def test_members_of_composites_are_not_rounded(make_worker, cluster, database, n
     assert database.sql(rows.format(f"{name}_copy", "ALL")) == expected
 
 
-@pytest.mark.parametrize("threshold", [5, pytest.param(0, marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("threshold", [5, 0])
 def test_generated_columns_end_with_the_records_values_or_refuse_them(make_worker, cluster, database, threshold):
     name = f"generated_{threshold}"
     columns = """id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, serial int GENERATED ALWAYS AS IDENTITY, n int,

@@ -309,7 +309,7 @@ def may_be_refused(route, kind, value):
     )
 
 
-@pytest.mark.long(except_ids=["logical"])
+@pytest.mark.long
 @pytest.mark.usefixtures("originals")
 @pytest.mark.parametrize("route", ROUTES)
 def test_a_value_is_equal_or_refused(make_worker, database, route):

@@ -120,6 +120,7 @@ def test_a_file_sink_follows_rotations(make_worker, cluster, tmp_path, name):
     assert "was truncated" in wait_for_task(worker, f"{name}-sink", gaps=1)["last_gap"]["message"]
 
 
+@pytest.mark.long
 def test_a_misspelt_field_is_reported(make_worker, cluster, database, name):
     database.sql(f"CREATE TABLE {name}_copy (id int, email text, note text)")
     write_pairs(cluster, name, encoded([(None, {"id": number, "email": "a", "card": "1"}) for number in (1, 2)]))

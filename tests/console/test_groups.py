@@ -50,6 +50,7 @@ def test_lag_in_records_and_time_and_a_reset_with_preview(page, cluster, broker)
     assert all(offset < 0 for offset in committed(cluster, NAME, "lag", 2))
 
 
+@pytest.mark.long
 def test_one_record_of_one_partition_is_skipped(page, cluster, broker, tmp_path):
     create_topic(cluster, "poison", 3)
     produce(cluster, "poison", ({"value": "x", "partition": index % 3} for index in range(30)))
@@ -78,6 +79,7 @@ def test_one_record_of_one_partition_is_skipped(page, cluster, broker, tmp_path)
     assert committed(cluster, "poison", "poison", 3) == [5, 6, 5]
 
 
+@pytest.mark.long
 def test_a_time_may_be_an_age(page, cluster, broker):
     create_topic(cluster, "aged")
     now = int(time.time())
@@ -116,6 +118,7 @@ def test_members_are_shown_and_prevent_a_reset(page, cluster, broker, protocol):
     expect(page.get_by_role("button", name="Reset offsets")).to_be_enabled()
 
 
+@pytest.mark.long
 def test_a_marker_is_no_lag_and_an_open_transaction_can_be_aborted(page, cluster, broker):
     create_topic(cluster, "txn")
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": "<b>payments</b>",
@@ -147,6 +150,7 @@ def test_a_marker_is_no_lag_and_an_open_transaction_can_be_aborted(page, cluster
     expect(page.get_by_role("progressbar")).to_have_count(0)
 
 
+@pytest.mark.long
 def test_missed_records_and_the_time_until_retention(page, cluster, broker):
     create_topic(cluster, "expiring", 2, retention_ms=str(10 * 3_600_000))
     written = int(time.time() - 3.5 * 3600) * 1000

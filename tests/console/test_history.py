@@ -52,6 +52,7 @@ def test_rebalances_do_not_displace_findings_from_the_overview(page, broker):
     expect(entries).to_have_text(["finding-ended", "consumer-stuck"])
 
 
+@pytest.mark.long
 def test_a_cluster_without_a_history_says_so_once(page, broker):
     page.route("**/api/history?*", lambda route: route.fulfill(status=503, body="this cluster keeps no history"))
     visit(page, broker)

@@ -137,6 +137,7 @@ def test_a_user_can_do_what_the_acls_allow_and_no_more(page, secured):
     expect(page.get_by_role("heading", name="Log in")).to_be_visible()
 
 
+@pytest.mark.long
 def test_a_listener_that_needs_a_certificate_is_not_used_with_the_nodes(page, new_cluster):
     authority = certificates.shared()
     broker = new_cluster().brokers[0]

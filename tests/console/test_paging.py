@@ -27,6 +27,7 @@ def check_backwards(broker, expected, **query):
     assert sorted(reversed(places), key=lambda place: place[0]) == [record[:2] for record in expected]
 
 
+@pytest.mark.long(except_ids=["True"])
 @pytest.mark.parametrize("committed", [False, True])
 def test_backwards_over_markers_and_aborted_and_open_transactions(cluster, broker, committed):
     topic, choices = f"transactional-{committed}", random.Random(1)

@@ -52,6 +52,7 @@ def test_markup_stays_text_and_numbers_stay_exact_in_the_page_and_the_export(pag
     expect(keys.nth(1)).to_contain_text("3d 31 2b 31")
 
 
+@pytest.mark.long
 def test_an_export_of_the_newest_records_is_written_back_in_order(page, cluster, broker):
     for topic in ("exported", "replayed"):
         create_topic(cluster, topic)

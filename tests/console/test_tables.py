@@ -15,6 +15,7 @@ def names(page):
     return page.locator("tbody tr td:first-child")
 
 
+@pytest.mark.long
 def test_the_biggest_topic_and_the_slowest_group_are_found_beyond_the_first_page(page, new_cluster, tmp_path):
     cluster = new_cluster().start()
     topics = [f"topic-{index}" for index in range(55)]
@@ -61,6 +62,7 @@ def test_the_biggest_topic_and_the_slowest_group_are_found_beyond_the_first_page
     expect(names(page)).to_have_text(["reads-topic-8", "reads-topic-9"])
 
 
+@pytest.mark.long
 def test_5000_rows_are_sorted_exactly_and_only_a_page_is_built(page, broker):
     def group(index):
         return {"name": f"group-{index}", "state": "Empty", "kind": "classic", "topics": [f"topic-{index % 1000}"],

@@ -13,6 +13,7 @@ ROOT = Path(__file__).resolve().parents[2]
 HELM = os.environ.get("HELM", "helm")
 
 
+@pytest.mark.long(except_ids=["1.34"])
 @pytest.mark.parametrize("version", VERSIONS)
 def test_the_hooks_the_rack_and_the_workers_follow_the_schema(version):
     values = "rack.fromNode=true,tls.secretName=tls,sasl.secretName=admin,connect.enabled=true,"

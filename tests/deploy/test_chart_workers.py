@@ -67,6 +67,7 @@ def test_unusable_values_are_refused(values, connect, message):
     assert done.returncode == 1 and message in done.stderr, done.stderr
 
 
+@pytest.mark.long
 def test_a_worker_runs_with_the_rendered_settings(tmp_path, request):
     user = "SCRAM-SHA-512=[name=worker,password=secret]"
     cluster = SecureCluster(tmp_path / "cluster", vltava_scram_initial_users=user)

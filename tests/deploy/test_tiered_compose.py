@@ -6,6 +6,7 @@ import subprocess
 from contextlib import ExitStack
 from pathlib import Path
 
+import pytest
 import yaml
 
 from harness.object_store import S3Server, weed
@@ -14,6 +15,7 @@ from harness.processes import binary, free_ports, wait_for
 COMPOSE = Path(__file__).resolve().parents[2] / "deploy/compose/tiered.yml"
 
 
+@pytest.mark.long
 def test_the_broker_uploads_once_the_bucket_is_created(tmp_path):
     services = yaml.safe_load(COMPOSE.read_text())["services"]
     store, bucket, broker = services["store"], services["bucket"], services["broker"]

@@ -47,6 +47,7 @@ def test_a_long_poll_keeps_less_memory_and_ends_when_its_pool_is_needed(broker):
         assert errors(schema("FetchResponse", 11).decode(poll.receive())) == {"UNKNOWN_TOPIC_OR_PARTITION"}
 
 
+@pytest.mark.long
 def test_a_slow_reader_is_disconnected_only_for_a_request_of_its_class(broker):
     body, topic = large_description(broker), broker.scope().topic()
     with broker.node.connect(TIMEOUT_SECONDS) as slow:

@@ -96,6 +96,7 @@ SESSION_STATES = {
 }
 
 
+@pytest.mark.long
 def test_each_epoch_in_each_session_state(scope):
     topic = filled(scope, *[2] * 4)
     for state, api, epoch in itertools.product(SESSION_STATES, ("ShareFetch", "ShareAcknowledge"), range(-1, 4)):

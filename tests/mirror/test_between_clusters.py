@@ -23,6 +23,7 @@ def test_a_new_producer_with_a_copied_id_and_sequence_is_not_a_duplicate(start):
     assert write(producer(target), "t", 1) == [1]
 
 
+@pytest.mark.long
 def test_promotion_refuses_a_source_with_writes_and_an_existing_topic_is_kept(start):
     source, target = start(), start()
     writer, done = producer(source), threading.Event()
@@ -102,6 +103,7 @@ def test_recreated_and_overtaken_partitions_stop_and_new_topics_follow(start):
     doctor.wait_cleared(target)
 
 
+@pytest.mark.long
 def test_a_purge_of_a_repartition_topic_is_followed_across_an_open_transaction(start):
     source, target, topic = start(), start(), "totals-by-account-repartition"
     create(source, topic, configs={"retention.ms": "-1"})
@@ -136,6 +138,7 @@ def test_only_an_administrator_mirrors_and_the_password_is_not_shown(start, tmp_
     assert password("alice") not in shown
 
 
+@pytest.mark.long
 def test_acls_and_quotas_spare_what_belongs_to_this_cluster(start, tmp_path):
     source, target = (start(SecureCluster, protocol="SASL_PLAINTEXT", authorizer=True,
                             allow_everyone_if_no_acl_found="true") for _ in range(2))

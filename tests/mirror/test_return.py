@@ -56,7 +56,7 @@ def check_features(kafka):
     assert all(level <= supported[name] for name, level in finalized.items())
 
 
-@pytest.mark.long(except_ids=["4.4-1-combined-0-1"])
+@pytest.mark.long
 @pytest.mark.parametrize(("release", "brokers", "roles", "seed", "trips"), [
     ("4.4", 1, "combined", 0, 1),
     ("4.4", 3, "combined", 1, 2),

@@ -83,6 +83,7 @@ def test_a_dry_run_changes_nothing_and_an_undo_restores_everything(new_cluster, 
     history.go_on(vltava)
 
 
+@pytest.mark.long
 def test_no_node_undoes_a_return_once_kafka_has_started_on_any(start):
     vltava = filled(start(brokers=3))
     vltava.stop()
@@ -126,6 +127,7 @@ def test_the_nodes_name_whom_they_wait_for_and_must_agree_on_the_release(start):
     convert(vltava)
 
 
+@pytest.mark.long
 def test_an_unclean_stop_is_refused(start):
     vltava = filled(start(brokers=2, separate_controller=True))
     vltava.brokers[1].kill()
@@ -200,6 +202,7 @@ def tiered(start, store):
     return cluster
 
 
+@pytest.mark.long
 def test_records_that_are_only_in_tiered_storage_are_refused(start, store):
     vltava = tiered(start, store)
     said = refused(vltava, "only in tiered storage: orders")

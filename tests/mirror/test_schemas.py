@@ -129,12 +129,9 @@ def test_a_registry_that_the_mirror_may_not_see_needs_the_flag(start, tmp_path):
     assert len(read(target, "plain")) == 23
 
 
-@pytest.mark.parametrize(("kind", "may_describe_cluster"), [
-    (Cluster, False),
-    pytest.param(Cluster, True, marks=pytest.mark.long),
-    pytest.param(KafkaCluster, False, marks=pytest.mark.long),
-    pytest.param(KafkaCluster, True, marks=pytest.mark.long),
-])  # fmt: skip
+@pytest.mark.long
+@pytest.mark.parametrize("may_describe_cluster", [False, True])
+@pytest.mark.parametrize("kind", [Cluster, KafkaCluster])
 def test_a_key_for_some_topics_needs_no_right_on_a_missing_registry(start, tmp_path, kind, may_describe_cluster):
     source = start(kind, sasl_enabled_mechanisms="PLAIN", super_users="User:ANONYMOUS",
                    authorizer_class_name="org.apache.kafka.metadata.authorizer.StandardAuthorizer")

@@ -32,6 +32,7 @@ def wait_only_remote(cluster, topic):
     wait_for(f"{topic} to leave the disks", lambda: sizes(cluster, topic)["local_bytes"] == 0, TIMEOUT, 0.3)
 
 
+@pytest.mark.long
 def test_the_copy_is_tiered_and_follows_the_deletions_of_the_source(start, store):
     source, target = start(**store), start(**store)
     create(source, "history", configs=TIERED)

@@ -113,6 +113,7 @@ def test_shared_clusters_do_not_accumulate_under_jest(project):
     assert "2 passed" in run("node_modules/.bin/jest", "--runInBand")
 
 
+@pytest.mark.long
 def test_the_npm_package_passes_the_example_under_yarn_4(project):
     """By default Yarn keeps a package in a zip file, from which no program can be started."""
     directory, run = project

@@ -52,6 +52,7 @@ def pack(directory, version, platform):
     return path
 
 
+@pytest.mark.long
 def test_the_workflow_passes_once_a_maintainer_has_published_the_first_version(registry, tmp_path):
     def publish(version, is_logged_in, code=0):
         address = f"//127.0.0.1:{registry.server_port}/"

@@ -55,6 +55,7 @@ def consecutive_ports(count):
             return range(first, first + count)
 
 
+@pytest.mark.long(except_ids=["parent"])
 @pytest.mark.parametrize("end", ["input", "signal", "parent", "supervisor", "process group"])
 def test_nothing_is_left_behind_however_it_ends(tmp_path, end):
     shell = ["sh", "-c", '"$@"; exit', "parent"] if end == "parent" else []

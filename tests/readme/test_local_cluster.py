@@ -2,6 +2,8 @@
 
 import re
 
+import pytest
+
 ALL = "127.0.0.1:9092,127.0.0.1:9093,127.0.0.1:9094"
 
 
@@ -12,6 +14,7 @@ def failures(machine, *commands):
     return [(machine.directory / f"{number}.out").read_text() for number in range(len(commands))]
 
 
+@pytest.mark.long
 def test_commands_outlast_the_first_broker(machine):
     machine.install_built_binary()
     machine.start("vltava cluster 2> cluster.log")

@@ -13,6 +13,7 @@ def unpacked(machine):
     machine.run(f"tar -xzf '{os.path.abspath(os.environ['VLTAVA_TARBALL'])}' --strip-components=1")
 
 
+@pytest.mark.long
 def test_a_tutorial_from_zookeepers_time(machine):
     assert {os.readlink(file) for file in machine.directory.glob("bin/*-*")} == {"vltava"}
     advice = machine.run("bin/zookeeper-server-start.sh config/zookeeper.properties", code=1)
@@ -49,6 +50,7 @@ def test_the_connect_tutorial(machine):
     assert worker.wait(60) == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("columns, rows", [(80, 24), (50, 12)])
 def test_the_failover_demo_fits_the_terminal(machine, columns, rows):
     tmux = "tmux -S tmux.socket"

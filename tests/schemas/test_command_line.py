@@ -53,6 +53,7 @@ def test_the_life_of_a_subject(cluster):
         assert cause in failure(cluster, "schemas", "register", subject, "-", lines=text)
 
 
+@pytest.mark.long(except_ids=["avsc"])
 @pytest.mark.parametrize("extension", WITH_REFERENCE)
 def test_records_are_encoded_decoded_and_searched(cluster, tmp_path, extension):
     topic, file, (name, inner, outer) = f"cli-{extension}", tmp_path / f"order.{extension}", WITH_REFERENCE[extension]

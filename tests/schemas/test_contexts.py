@@ -3,6 +3,7 @@
 import base64
 import json
 
+import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from confluent_kafka.schema_registry import SchemaRegistryClient
@@ -89,6 +90,7 @@ def test_a_copied_id_means_another_schema_in_each_context(new_cluster):
     assert registry.register("s", record("C")) == 4
 
 
+@pytest.mark.long
 def test_tools_read_an_id_in_the_context_of_their_topic_or_of_its_copied_alias(new_cluster):
     cluster = new_cluster().start()
     registry = Registry(cluster.brokers[0])

@@ -96,6 +96,7 @@ def test_a_table_travels_unchanged(cluster, broker, database, worker, request, k
     assert (last["id"], last["name"]) == (2**63 - 1, None)
 
 
+@pytest.mark.long
 def test_a_source_waits_for_its_schema_and_skips_nothing(cluster, broker, registry, database, worker):
     database.sql("CREATE TABLE given (id int PRIMARY KEY, at timestamptz NOT NULL);"
                  "INSERT INTO given VALUES (1, '2024-05-31 14:30:00.123Z')")
@@ -157,6 +158,7 @@ def test_a_sink_skips_bad_records_but_none_for_a_failing_registry(cluster, broke
     wait_for("the valid records", lambda: file.exists() and file.read_text() == "first\nlast\n", TIMEOUT)
 
 
+@pytest.mark.long
 def test_a_sink_reads_an_id_in_its_topics_context_and_warns_of_an_ambiguous_record(new_cluster, tmp_path):
     cluster = new_cluster().start()
     registry, file = Registry(cluster.brokers[0]), tmp_path / "out"
@@ -203,6 +205,7 @@ def test_json_within_strings_overflows_no_stack_of_connect_or_the_console(worker
         assert request(broker, path, body)[0] == 422
 
 
+@pytest.mark.long
 def test_avro_decimals_have_the_precision_of_their_columns(cluster, broker, registry, database, worker):
     database.sql("CREATE TABLE digits (id int PRIMARY KEY, a numeric(10, 2) NOT NULL, b numeric(2, -3) NOT NULL);"
                  "INSERT INTO digits VALUES (1, 99999999.99, 99000)")

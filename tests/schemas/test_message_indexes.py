@@ -231,6 +231,7 @@ def test_a_guid_has_one_numbering_in_all_contexts(new_cluster):
     assert registry.refusal("GET", f"/schemas/guids/{guid}").code == 40403
 
 
+@pytest.mark.long
 def test_an_id_that_needs_the_setting_is_reported_by_the_broker_and_the_tools(cluster, broker, registry):
     def consume(topic):
         done = attempt(cluster, "consume", topic, "--values", "--decode")

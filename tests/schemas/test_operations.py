@@ -87,6 +87,7 @@ def with_registry(cluster):
     return Registry(broker)
 
 
+@pytest.mark.long
 def test_an_older_topic_with_several_partitions_is_reported(new_cluster):
     cluster = new_cluster(vltava_schema_registry_listener="").start()
     create_topic(cluster, "_schemas", 2)
@@ -182,6 +183,7 @@ def test_a_copied_id_stays_taken_if_unreadable_and_is_not_served_if_ambiguous(ne
     assert registry.get("/schemas/ids/1/schema")["name"] == "Own"
 
 
+@pytest.mark.long
 def test_a_copy_is_refused_once_a_schema_is_registered_here(new_cluster):
     source, target = new_cluster().start(), new_cluster().start()
     registry = Registry(target.brokers[0])

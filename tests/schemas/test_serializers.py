@@ -72,6 +72,7 @@ def languages(broker, tmp_path_factory):
         yield {"python": lambda request: in_python(url, order_class, request), "javascript": node, "go": go}
 
 
+@pytest.mark.long(except_ids=["AVRO-python", "PROTOBUF-go", "JSON-javascript"])
 @pytest.mark.parametrize("first", ["python", "javascript", "go"])
 @pytest.mark.parametrize("kind", FORMATS)
 def test_each_language_reads_all_records_whichever_registers_first(cluster, broker, registry, languages, kind, first):

@@ -128,6 +128,7 @@ def test_the_audit_log_has_logins_denials_and_changes_and_no_secrets(tmp_path, n
     assert '"target":"audit"' not in broker.log_text()
 
 
+@pytest.mark.long
 def test_a_flood_of_denials_is_bounded_and_hides_no_change(tmp_path, nodes):
     file = tmp_path / "audit" / "audit.log"
     file.parent.mkdir()

@@ -38,6 +38,7 @@ def command(client, every_login):
     return [python, PROGRAMS / "round_trip.py", "kafka-python" if client.startswith("kafka-python") else "librdkafka"]
 
 
+@pytest.mark.long(except_ids=["java", "librdkafka"])
 @pytest.mark.parametrize("client", OLD if "OLD_CLIENTS" in os.environ else CURRENT)
 @pytest.mark.timeout(900)
 def test_a_client_produces_and_consumes_with_every_login(every_login, authority, tmp_path, client):

@@ -259,6 +259,7 @@ def test_at_each_step_of_a_replacement_old_and_new_files_trust_each_other(setup,
     assert not setup.verify(tmp_path / "trust" / FIRST / "node.pem")
 
 
+@pytest.mark.long(except_ids=["Ed25519"])
 @pytest.mark.parametrize("key", [RSA, ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-384"), ("-newkey", "ed25519")],
                          ids=["RSA", "P-384", "Ed25519"])
 def test_a_teams_intermediate_authority_signs_and_its_key_is_not_copied(setup, tmp_path, key):

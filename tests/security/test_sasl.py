@@ -228,6 +228,7 @@ def test_requests_behind_a_failed_login_are_not_served(server):
     assert server.cluster.topic("smuggled") == {}
 
 
+@pytest.mark.long
 def test_librdkafka_reauthenticates_on_its_connection(server):
     errors = []
     producer = Producer(client_settings(server, SCRAM, PASSWORD, "BRIEF"))

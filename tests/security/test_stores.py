@@ -38,6 +38,7 @@ def trust_store(path, password=""):
     return {"ssl.truststore.type": "", "ssl.truststore.location": str(path), "ssl.truststore.password": password}
 
 
+@pytest.mark.long
 def test_a_broker_serves_from_each_format(tmp_path, nodes, authority, check):
     cluster = SecureCluster(tmp_path / "cluster", protocol="SSL")
     (broker,) = cluster.brokers

@@ -37,6 +37,7 @@ def test_settings_may_come_from_a_pipe(config):
     assert "first" in run("consume tools --max 1 --command-config /dev/stdin", stdin=config.read_text())
 
 
+@pytest.mark.long(except_ids=["SCRAM-SHA-512"])
 @pytest.mark.parametrize("mechanism", [*MECHANISMS, None])
 def test_every_login_serves_admin_transactions_and_groups(every_login, tmp_path, mechanism):
     file = str(write_properties(tmp_path / "client.properties", every_login.properties(mechanism)))
@@ -125,6 +126,7 @@ def test_other_mistakes_name_their_cause(every_login, authority, tmp_path):
         assert cause in run(f"topics list --command-config {file}", code=1)
 
 
+@pytest.mark.long
 def test_clients_renew_expiring_sessions_on_their_live_connections(tmp_path, nodes):
     cluster = SecureCluster(tmp_path, connections_max_reauth_ms="2000", offsets_topic_num_partitions="1")
     nodes += cluster.nodes

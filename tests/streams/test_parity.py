@@ -39,6 +39,7 @@ def by_key(topics, topic):
     return dict(results)
 
 
+@pytest.mark.long
 @pytest.mark.timeout(900)
 def test_windows_and_joins_match_kafka_streams(topics, start, tmp_path, request):
     outputs = JOINS + [f"{kind}-{form}" for kind in WINDOWS for form in ("changes", "final")]

@@ -211,8 +211,9 @@ def three_brokers(tmp_path_factory):
         cluster.destroy()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_exactly_once", [False, True])
-@pytest.mark.parametrize("records", [4_000, pytest.param(30_000, marks=pytest.mark.long)])
+@pytest.mark.parametrize("records", [4_000, 30_000])
 def test_an_ordered_backlog_is_not_late_after_two_repartitions(topics, start, tmp_path, records, is_exactly_once):
     plan = Plan(f"backlog-{records}-{is_exactly_once}")
     plan.add("source", topic=plan.topic("stream"))
@@ -225,7 +226,8 @@ def test_an_ordered_backlog_is_not_late_after_two_repartitions(topics, start, tm
           restarts=0, batch_size=4096, linger_ms=500, commit_interval_ms=500)
 
 
-@pytest.mark.parametrize("seed", [*range(4), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(4, 48))])
+@pytest.mark.long(except_ids=["0"])
+@pytest.mark.parametrize("seed", range(48))
 def test_a_random_topology_gives_the_results_of_the_test_driver(topics, start, tmp_path, request, seed):
     """Every four seeds cover both guarantees, as a backlog and live. The seeds from 24 run on three brokers."""
     rng = random.Random(seed)

@@ -66,7 +66,8 @@ def test_the_loser_of_an_unclean_election_restarts(start, files, leads):
     assert all(value in set_aside(loser) for value in abandoned)
 
 
-@pytest.mark.parametrize("below", [5, *(pytest.param(below, marks=pytest.mark.long) for below in (2, 7))])
+@pytest.mark.long
+@pytest.mark.parametrize("below", [5, 2, 7])
 def test_the_loser_of_an_unclean_election_still_leads_when_it_learns_of_a_deletion(start, files, below):
     # Without uploads, the loser's records have no other copy.
     cluster = start(files, 2, separate_controller=True, default_replication_factor="2",

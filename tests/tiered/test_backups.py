@@ -108,6 +108,7 @@ def test_a_clone_stops_until_it_forks_from_the_running_original(start, store):
     clone.assert_readable(150)
 
 
+@pytest.mark.long
 def test_a_clone_waits_for_an_original_that_has_not_renewed_its_claim_yet(start, files):
     original = offloaded(start(files))
     start_clone, uploaded = back_up(original, start, resumes=False), original.objects(files)
@@ -119,6 +120,7 @@ def test_a_clone_waits_for_an_original_that_has_not_renewed_its_claim_yet(start,
     assert metric(original.cluster.broker(1), "vltava_remote_second_writer") == 0
 
 
+@pytest.mark.long
 def test_a_cluster_from_a_backup_can_restore_the_later_uploads(start, files):
     original = offloaded(start(files))
     start_backup = back_up(original, start)
@@ -139,6 +141,7 @@ def test_a_cluster_from_a_backup_can_restore_the_later_uploads(start, files):
     assert {key: files.get(key) for key in before} == before
 
 
+@pytest.mark.long
 def test_a_recovered_quorum_deletes_no_upload_that_its_log_lacks(start, files):
     """The surviving log has the newest claim in the store, so only the recovery can make the cluster stop."""
     topic = offloaded(start(files))

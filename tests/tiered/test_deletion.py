@@ -62,6 +62,7 @@ def test_delete_records_retention_and_topic_deletion(start, store):
     topic.assert_readable()
 
 
+@pytest.mark.long
 def test_tiering_is_frozen_resumed_disabled_and_enabled_again(start, files):
     """KIP-950."""
     topic = Topic(start(files))

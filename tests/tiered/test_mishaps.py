@@ -109,7 +109,8 @@ def move_to_a_copy_without(keys, cluster, files, other):
     cluster.start()
 
 
-@pytest.mark.parametrize("remedy", ["copy", pytest.param("fork", marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("remedy", ["copy", "fork"])
 def test_uploads_that_a_copy_of_the_store_lacks_stay_on_every_disk(start, files, tmp_path, remedy):
     cluster, other = start(files, 2, separate_controller=True,
                            default_replication_factor="2"), FileStore(tmp_path / "other")
@@ -139,6 +140,7 @@ def test_uploads_that_a_copy_of_the_store_lacks_stay_on_every_disk(start, files,
     topic.assert_readable()
 
 
+@pytest.mark.long
 def test_a_missing_upload_that_no_disk_has_is_named_and_stops_no_local_retention(start, files, tmp_path):
     """More partitions are affected than a broker lists again in one interval."""
     cluster, other = start(files), FileStore(tmp_path / "other")

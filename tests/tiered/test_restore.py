@@ -136,6 +136,7 @@ def test_every_uploaded_record_returns_after_all_disks_are_lost(start, s3):
     assert topic.offset(2010) == 160
 
 
+@pytest.mark.long
 def test_deleted_and_aborted_records_stay_hidden_and_queues_keep_their_place(start, s3):
     old = start(s3)
     topic, empty, deleted = Topic(old), Topic(old, "e" * 240), Topic(old, "deleted")
@@ -176,6 +177,7 @@ def test_deleted_and_aborted_records_stay_hidden_and_queues_keep_their_place(sta
     topic.assert_readable(3, isolation_level="read_uncommitted")
 
 
+@pytest.mark.long
 def test_damage_stops_a_partition_until_it_is_repaired_or_skipped(start, files):
     old = start(files)
     topic = Topic(old, partitions=4)

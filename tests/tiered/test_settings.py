@@ -44,6 +44,7 @@ def test_an_invalid_setting_prevents_the_start(tmp_path, s3, settings, message):
     assert_logged(broker, message)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("settings", "message"), [
     ({URL: "s3://misspelled/prefix"}, "the bucket misspelled does not exist"),
     ({ID_SETTING: f"{KEY_ID}2"}, "the access key is unknown"),

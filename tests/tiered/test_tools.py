@@ -89,6 +89,7 @@ def test_consume_and_redrive_wait_for_slow_downloads(topic):
     assert consumed_offsets(topic, "--read-committed") == list(range(RECORDS + 1))
 
 
+@pytest.mark.long
 def test_an_outage_is_reported_with_its_lag_and_a_consumer_outlasts_it(topic, files):
     cluster, broker = topic.cluster, topic.cluster.brokers[0]
     with replaced_by_a_file(files.directory):
@@ -134,6 +135,7 @@ def test_failing_uploads_and_deletions(topic, files):
     doctor.wait_cleared(cluster)
 
 
+@pytest.mark.long
 def test_a_broker_without_the_setting_is_reported_only_while_a_topic_is_tiered(topic):
     cluster, broker = topic.cluster, topic.cluster.brokers[0]
     broker.stop()

@@ -38,6 +38,7 @@ def delete_subject(cluster, subject):
         ask(cluster, "DELETE", f"/subjects/{subject}{query}")
 
 
+@pytest.mark.long
 def test_a_topic_returns_beside_the_live_one_as_it_was_at_a_listed_time(start, files):
     cluster = start(files, **BACKUP)
     plain, tiered = Topic(cluster, "plain", 2, **UNTIERED), Topic(cluster, "tiered", local_retention_bytes=0)
@@ -118,6 +119,7 @@ def test_deleted_topics_return_with_the_newest_records_of_each_partition(start, 
     assert committed(plain, "billing") == [(7, "é")]
 
 
+@pytest.mark.long
 def test_permanently_deleted_schemas_return_without_replacing_newer_ones(start, files):
     cluster = start(files, **BACKUP, **registry())
     register(cluster, "money", "Money")
@@ -204,6 +206,7 @@ def test_subjects_return_as_they_were_or_not_at_all(start, files):
     assert '"long"' in ask(cluster, "GET", f"/schemas/ids/{half}?format=resolved")["schema"]
 
 
+@pytest.mark.long
 def test_a_deleted_topic_returns_into_another_cluster_with_its_deleted_subject(start, files):
     old = start(files, **BACKUP, **registry())
     ids = [register(old, "orders-value", "Order", kind) for kind in ("int", "long")]

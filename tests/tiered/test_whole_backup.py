@@ -281,6 +281,7 @@ def test_rights_and_quotas_return_and_users_on_request(start, files, tmp_path, h
         assert "carol" not in state(new)["users"]
 
 
+@pytest.mark.long
 def test_tiered_topics_keep_their_schemas_and_the_rest_is_named(start, files, tmp_path):
     old = start(files, **registry())
     payments = Topic(old, "payments")

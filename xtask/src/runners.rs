@@ -202,8 +202,10 @@ pub fn connect(selection: &Selection) -> anyhow::Result<()> {
     if selection.is_long {
         tests.env("MIGRATION_PYTHON", install::migration_tools()?);
         tests.env("ICEBERG_PYTHON", install::pyiceberg()?);
+        tests.env("CONNECT_CLASS_PATH", install::connect()?);
+        tests.env("NEWEST_POSTGRES", install::newest_postgres()?);
     }
-    run(tests.env("CONNECT_CLASS_PATH", install::connect()?).env("NEWEST_POSTGRES", install::newest_postgres()?))
+    run(&mut tests)
 }
 
 pub fn differential(selection: &Selection) -> anyhow::Result<Command> {

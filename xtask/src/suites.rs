@@ -70,17 +70,16 @@ const SUITES: &[Suite] = &[
     }),
     tests(Brokers, "tiered", "Tiered storage, backups and restores", runners::tiered),
     tests(Brokers, "mirror", "Mirrors of Apache Kafka 4.4.0 and Vltava, and imports", runners::mirror),
+    tests(Brokers, "deploy", "Manifests, the Helm chart and monitoring", |selection| {
+        run(&mut runners::deploy(selection)?)
+    }),
+    tests(Brokers, "java", "Java kafka-clients 4.3.1", runners::java),
     tests(Brokers, "chaos", "A minute of faults with a checked history", runners::chaos),
-    whole(Brokers, "weeks", "Three weeks of faked time with default timers", runners::weeks),
     tests(Brokers, "readme", "README, quick start and tarball", runners::readme),
     tests(Brokers, "packages", "Temporary clusters, and the Python and npm packages", runners::packages),
     tests(Brokers, "queues", "Share groups and dead letters", runners::queues),
     tests(Brokers, "streams", "Streams beside Kafka Streams 4.3.1, and the examples", runners::streams),
     tests(Brokers, "streams-groups", "Streams groups with Kafka Streams 4.4.0", runners::streams_groups),
-    tests(Brokers, "deploy", "Manifests, the Helm chart and monitoring", |selection| {
-        run(&mut runners::deploy(selection)?)
-    }),
-    tests(Brokers, "java", "Java kafka-clients 4.3.1", runners::java),
     tests(Brokers, "franz-go", "Go clients: franz-go, kafka-go and sarama", runners::go),
     tests(Brokers, "confluent", "confluent-kafka 2.16.1", runners::confluent),
     tests(Brokers, "kafka-python", "kafka-python 3.0.12", |selection| {
@@ -143,6 +142,7 @@ const SUITES: &[Suite] = &[
         "Manifests and the Helm chart on Kubernetes. Needs root and cgroup v1",
         runners::kubernetes,
     ),
+    whole(OnRequest, "weeks", "Three weeks of faked time with default timers", runners::weeks),
     whole(OnRequest, "lints", "The suite style, and clippy", lints::check),
     whole(OnRequest, "broker-build", "Build of the broker that the suites test", || TestBuild::Dev.broker().map(drop)),
 ];

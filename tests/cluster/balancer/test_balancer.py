@@ -344,7 +344,7 @@ def test_the_throttle_holds_moves_back_and_leaves_the_users_throttles(make_clust
         assert admin.describe_configs([resource])[resource].result(30)[name].value == value
 
 
-@pytest.mark.long(except_ids=["vltava"])
+@pytest.mark.long
 @pytest.mark.parametrize("tool", ["vltava", "kafka"])
 def test_kafkas_runbook_empties_a_broker_while_the_balancer_fills_it(make_cluster, tmp_path, tool):
     cluster = make_cluster(2, vltava_balancer_throttle_bytes_per_second="1000", **PROMPT,

@@ -140,7 +140,7 @@ def test_no_disk_is_filled_to_relieve_another(on_small_disks):
     assert assignment(cluster, TOPIC) == before and status(cluster)["completed_moves"] == 0
 
 
-@pytest.mark.long(except_ids=["running"])
+@pytest.mark.long
 @pytest.mark.parametrize("is_running", [True, False], ids=["running", "stopped"])
 def test_the_replicas_of_a_failed_directory_are_rebuilt_in_another(tmp_path, is_running):
     cluster = Cluster(tmp_path, 3, **PROMPT, min_insync_replicas="1", default_replication_factor="3")

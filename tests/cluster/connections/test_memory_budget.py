@@ -74,6 +74,7 @@ def crowd(broker: Broker, batch: bytes, clients: int, rounds: int) -> Iterator[N
         assert all(wire.api_versions(idle) for idle in connections[4::5])
 
 
+@pytest.mark.long
 def test_a_crowd_stays_within_the_budget(make_cluster: Callable[..., Cluster], batch: bytes) -> None:
     broker = make_cluster(1, vltava_memory_bytes=str(256 * MIB), vltava_data_threads="16").broker(1)
     assert max(broker.resident_bytes() for _ in crowd(broker, batch, clients=1250, rounds=15)) < 256 * MIB

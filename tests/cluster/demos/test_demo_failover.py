@@ -3,9 +3,12 @@
 import re
 import subprocess
 
+import pytest
+
 from harness.processes import binary
 
 
+@pytest.mark.long
 def test_writes_and_reads_resume_while_the_leader_is_frozen(tmp_path):
     command = [binary(), "demo", "failover", "--freeze", "--kills", "1", "--rate", "50", "--data-dir", tmp_path]
     done = subprocess.run(command, capture_output=True, text=True, check=False)

@@ -13,7 +13,8 @@ KILLS = [("__transaction_state", 1), ("totals", 0), ("__consumer_offsets", None)
          ("__transaction_state", None)]
 
 
-@pytest.mark.parametrize("kills", [1, pytest.param(len(KILLS), marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("kills", [1, len(KILLS)])
 def test_totals_are_exact_while_instances_coordinators_and_leaders_are_killed(make_cluster, tmp_path, report, kills):
     # With one partition each, the leaders of the internal topics are the coordinators.
     cluster = make_cluster(transaction_state_log_num_partitions="1", offsets_topic_num_partitions="1", **REPLICATED)

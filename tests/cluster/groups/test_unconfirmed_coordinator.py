@@ -61,6 +61,7 @@ def assert_reads_from_the_commit(consumer):
     assert (first.error(), first.offset()) == (None, COMMITTED)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("stop, start", [(Broker.kill, Broker.start), (Broker.pause, Broker.resume)])
 def test_a_consumer_that_starts_without_a_majority_reads_when_it_is_back(cluster, coordinator, consumer, stop, start):
     for broker in cluster.others(coordinator):
@@ -85,6 +86,7 @@ def test_a_consumer_that_starts_during_a_pause_reads_after_it(cluster, coordinat
     assert_reads_from_the_commit(consumer)
 
 
+@pytest.mark.long
 def test_a_consumer_whose_coordinator_has_moved_reads(cluster, coordinator, consumer):
     replicas = [broker.node_id for broker in (*cluster.others(coordinator), coordinator)]
     with coordinator.connect() as connection:

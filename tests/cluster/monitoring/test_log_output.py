@@ -117,6 +117,7 @@ def test_a_broker_serves_and_stops_in_order(serve, broken_output):
     assert broker.process.returncode == 0
 
 
+@pytest.mark.long(except_ids=["closed pipe"])
 def test_a_local_cluster_serves_and_stops_in_order(spawn, broken_output, tmp_path):
     port = base_port(3)
     parent = spawn(broken_output, "cluster", "--brokers", 1, "--base-port", port)
@@ -126,6 +127,7 @@ def test_a_local_cluster_serves_and_stops_in_order(spawn, broken_output, tmp_pat
     assert parent.wait(60) == 0
 
 
+@pytest.mark.long(except_ids=["closed pipe"])
 def test_a_connect_worker_serves_and_stops_in_order(make_cluster, spawn, broken_output, tmp_path):
     worker = Worker(tmp_path / "worker", make_cluster(1).bootstrap)
     file = write_properties(tmp_path / "worker.properties", worker.settings)

@@ -22,6 +22,7 @@ def points(all_series, metric):
             for series in all_series if series["metric"] == metric]
 
 
+@pytest.mark.long
 def test_the_nodes_histories_are_merged_and_survive_a_restart_and_a_torn_file(make_cluster):
     cluster = make_cluster(3)
     create_topic(cluster, "orders", partitions=3, replicas=1)

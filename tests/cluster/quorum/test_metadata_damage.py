@@ -2,6 +2,8 @@
 
 import shutil
 
+import pytest
+
 from harness import doctor
 from harness.processes import REPLICATED, wait_for
 from harness.startup import command, fingerprint, refusal
@@ -49,6 +51,7 @@ def test_a_damaged_voter_waits_for_a_leader_and_then_rejoins(make_cluster):
     doctor.wait_cleared(cluster, "quorum:|nodes:")
 
 
+@pytest.mark.long
 def test_voters_from_backups_of_different_ages_elect_the_newest(make_cluster):
     cluster = make_cluster(3, **REPLICATED)
     for broker in cluster.brokers:

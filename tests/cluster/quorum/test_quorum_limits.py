@@ -35,6 +35,7 @@ def bytes_read(pid: int) -> int:
     return int(Path(f"/proc/{pid}/io").read_text().split()[1])
 
 
+@pytest.mark.long
 def test_a_dead_node_that_needs_a_snapshot_costs_the_controller_no_file(make_cluster):
     cluster = make_cluster(**SNAPSHOTS)
     create_topic(cluster, "orders", **{THROTTLED: LONG_LIST})

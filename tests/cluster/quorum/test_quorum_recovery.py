@@ -89,6 +89,7 @@ def test_three_nodes_with_two_disks_gone_which_return_later(cluster):
     assert min(write(cluster)) == (0, len(written))
 
 
+@pytest.mark.long
 def test_stale_metadata_elects_the_longest_log_and_reuses_no_epoch_or_producer_id(cluster):
     written, stale = filled(cluster), cluster.leader(TOPIC)
     current, lost = cluster.others(stale)

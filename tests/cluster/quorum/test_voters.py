@@ -148,6 +148,7 @@ def test_a_change_that_would_lose_the_majority_is_refused(cluster):
     assert voters(first) == {1, 2, 3}
 
 
+@pytest.mark.long
 def test_the_leader_is_removed_until_one_voter_is_left(cluster):
     via = cluster.brokers[0]
     for left in (2, 1):

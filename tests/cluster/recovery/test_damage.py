@@ -52,12 +52,6 @@ CASES = [
     ("metadata-directory", "removed", "stop"),
     ("metadata-directory", "from-an-earlier-run", "crash"),
 ]
-IN_CI = [
-    ("partition.metadata", "removed", "stop"),
-    ("partition-directory", "removed", "crash"),
-    ("disk", "from-an-earlier-run", "crash"),
-    ("disk", "from-the-same-run", "stop"),
-]
 
 
 class Writer:
@@ -97,9 +91,8 @@ def logs_are_equal(cluster, partition):
     return first == second == third
 
 
-@pytest.mark.parametrize("target, change, ending", [
-    pytest.param(*case, marks=[] if case in IN_CI else [pytest.mark.long]) for case in CASES
-])
+@pytest.mark.long(except_ids=["disk-from-an-earlier-run-crash", "partition-directory-removed-crash"])
+@pytest.mark.parametrize("target, change, ending", CASES)
 def test_no_record_is_lost_and_the_replicas_become_equal(make_cluster, tmp_path, target, change, ending):
     cluster = make_cluster(vltava_scrub_interval_ms="500", vltava_controlled_shutdown_timeout_ms="1000",
                            offsets_topic_num_partitions="1", **REPLICATED)

@@ -4,6 +4,7 @@ import os
 import shutil
 import subprocess
 
+import pytest
 from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
@@ -79,6 +80,7 @@ def test_a_changed_digit_in_a_log_start_offset_does_not_spread(cluster):
     assert len(read_all(cluster.bootstrap, "t", 1)) == 10
 
 
+@pytest.mark.long
 def test_deleted_records_do_not_return_without_the_checkpoints(cluster):
     create_topic(cluster, "t", 1)
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True, **EAGER})

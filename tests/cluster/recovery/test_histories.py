@@ -49,7 +49,8 @@ def kept(broker):
     return {record["value"] for item in items(broker) for record in export(item["path"])}
 
 
-@pytest.mark.parametrize("is_reset", [True, pytest.param(False, marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("is_reset", [True, False])
 def test_a_snapshot_and_a_lagging_follower_do_not_outvote_an_emptied_log(make_cluster, tmp_path, is_reset):
     cluster, restored, current, lagging = start(make_cluster, 3)
     for broker in cluster.brokers:
@@ -111,7 +112,8 @@ def abandon_a_tail(make_cluster, is_reassigning=False):
     return cluster, loser, winner, lagging
 
 
-@pytest.mark.parametrize("below", [3, pytest.param(4, marks=pytest.mark.long), 6])
+@pytest.mark.long(except_ids=["3"])
+@pytest.mark.parametrize("below", [3, 4, 6])
 def test_an_abandoned_tail_is_set_aside_although_the_winner_has_deleted_its_offsets(make_cluster, below):
     cluster, loser, winner, lagging = abandon_a_tail(make_cluster)
     empty(winner, below)
@@ -122,7 +124,8 @@ def test_an_abandoned_tail_is_set_aside_although_the_winner_has_deleted_its_offs
     assert not items(lagging)
 
 
-@pytest.mark.parametrize("is_reassigning", [True, pytest.param(False, marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("is_reassigning", [True, False])
 def test_an_abandoned_tail_is_set_aside_although_its_replica_was_removed(make_cluster, is_reassigning):
     cluster, loser, winner, lagging = abandon_a_tail(make_cluster, is_reassigning)
     reassign(cluster, winner)
@@ -159,7 +162,8 @@ def test_a_lagging_replica_waits_for_the_fork_point(make_cluster):
     assert not items(lagging)
 
 
-@pytest.mark.parametrize("count", [1, pytest.param(2, marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("count", [1, 2])
 def test_records_of_an_epoch_that_was_never_assigned_do_not_pass_as_the_leaders(make_cluster, count):
     cluster, *_ = start(make_cluster)
     leader = cluster.leader("t")

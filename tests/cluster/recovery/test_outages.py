@@ -113,6 +113,7 @@ def test_only_a_wait_without_a_time_limit_offers_an_unclean_election(make_cluste
     assert_serves(cluster.start(), written)
 
 
+@pytest.mark.long
 def test_a_log_that_returns_counts_again(make_cluster):
     cluster = make_cluster(brokers=1, separate_controller=True)
     written, (broker,) = filled(cluster), cluster.brokers
@@ -311,7 +312,7 @@ def test_a_broker_keeps_the_tail_that_the_restored_cluster_lacks(make_cluster, d
     wait_for("the end of the suspicion", lambda: not (ahead.data / "vltava-replaced-metadata").exists())
 
 
-@pytest.mark.long(except_ids=["False-False"])
+@pytest.mark.long
 @pytest.mark.parametrize("keeps_running", [False, True])
 @pytest.mark.parametrize("is_reassigned", [False, True])
 def test_a_broker_keeps_the_records_that_the_restored_metadata_lacks(make_cluster, is_reassigned, keeps_running):
@@ -418,6 +419,7 @@ def test_a_stale_replica_advises_no_election_while_a_candidate_runs(make_cluster
     wait_for("a cause without an election", lambda: "the cause is not known" in behind.get("/readyz")[1])
 
 
+@pytest.mark.long
 def test_one_later_log_outweighs_two_that_were_out_of_sync(make_cluster):
     cluster = make_cluster(separate_controller=True)
     written, (ahead, *behind) = filled(cluster), cluster.brokers
@@ -533,6 +535,7 @@ def test_a_broker_that_is_down_or_does_not_reach_the_controller(make_cluster):
     assert_healed(cluster, written)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_copy", [True, False])
 def test_a_second_process_with_a_running_brokers_id_is_refused(make_cluster, has_copy):
     cluster = make_cluster(brokers=1, separate_controller=True)

@@ -60,6 +60,7 @@ def damage_topic_ids(broker):
         damage(broker.data / f"{topic}-0" / "partition.metadata")
 
 
+@pytest.mark.long
 def test_a_replica_without_its_topic_id_is_kept_and_fetched_again(make_cluster):
     cluster = make_cluster(**REPLICATED, **FREQUENT_SWEEPS)
     fill(cluster, DAMAGE)
@@ -99,6 +100,7 @@ def test_a_sole_replica_returns_by_itself_or_with_the_logged_command(make_cluste
     assert items(broker) == []
 
 
+@pytest.mark.long
 def test_a_copy_with_two_topics_is_not_served_if_its_segment_lists_cannot_separate_them(make_cluster, tmp_path):
     cluster = make_cluster(1)
     (broker,) = cluster.brokers

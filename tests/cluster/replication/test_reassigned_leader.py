@@ -40,6 +40,7 @@ def write_while_paused(cluster, leader, successor, *others):
     return written
 
 
+@pytest.mark.long(except_ids=["move"])
 @pytest.mark.parametrize("change", ["move", "removal", "maintenance"])
 def test_the_successor_has_every_acks_1_record(cluster, change):
     # The controller is the new replica, so that the pause causes no election in the quorum.
@@ -65,6 +66,7 @@ def test_the_successor_has_every_acks_1_record(cluster, change):
     assert sorted(read_all(cluster.bootstrap, TOPIC, 1)) == sorted(written)
 
 
+@pytest.mark.long
 def test_a_preferred_election_fails_while_its_successor_lags(cluster):
     controller = cluster.broker(cluster.controller())
     leader, successor = cluster.others(controller)

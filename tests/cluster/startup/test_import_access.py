@@ -94,6 +94,7 @@ def test_kerberos_is_refused_until_the_operator_gives_it_up(on_kafka, node, name
         assert on_kafka.live_brokers(node)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("kafka", "expected"), [
     ({"sasl.enabled.mechanisms": "GSSAPI"}, "with GSSAPI"),
     ({"sasl.enabled.mechanisms": "PLAIN,AWS_MSK_IAM"}, "with AWS_MSK_IAM, which Vltava lacks"),

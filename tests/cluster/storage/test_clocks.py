@@ -142,6 +142,7 @@ def test_a_sole_voter_expires_records_by_its_last_readings(sole_voter):
     assert len(read_all(cluster.bootstrap, "LogAppendTime", 3)) == 3
 
 
+@pytest.mark.long
 def test_a_sole_voter_that_starts_first_sets_no_timestamp_by_its_own_clock(sole_voter):
     cluster, offset = sole_voter
     voter, other = cluster.brokers

@@ -174,8 +174,8 @@ def test_a_journal_in_memory_is_refused(new_cluster, tmp_path):
         assert "is in memory" in refusal(broker)
 
 
-@pytest.mark.parametrize("damage", ["snapshot", pytest.param("empty", marks=pytest.mark.long),
-                                    pytest.param("foreign", marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("damage", ["snapshot", "empty", "foreign"])
 def test_a_wrong_volume_is_refused_and_then_repaired_from_the_other_replicas(new_cluster, tmp_path, damage):
     cluster, written = new_cluster(**REPLICATED), []
     for broker in cluster.brokers:

@@ -77,6 +77,7 @@ def test_a_follower_that_waits_hours_for_its_repair_is_still_repaired_after_a_re
     wait_for("the repair", lambda: segment.exists() and segment.read_bytes() == intact)
 
 
+@pytest.mark.long
 def test_the_scrub_continues_after_a_restart_and_then_waits_for_its_interval(make_cluster, clock):
     cluster = make_cluster(1, vltava_scrub_bytes_per_second="2000000")
     (broker,) = cluster.brokers
@@ -180,7 +181,7 @@ def test_a_deleted_topic_frees_its_space_after_its_delay(make_cluster):
     wait_for("the removal", lambda: not list(cluster.brokers[0].data.glob("archive*")), 15)
 
 
-@pytest.mark.long(except_ids=["deletion"])
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["deletion", "retention", "compaction"])
 def test_more_segments_than_open_files_can_go(make_cluster, clock, how):
     cluster = make_cluster(1, homes=[Home("127.0.0.1", ("prlimit", "--nofile=512"))])
