@@ -87,6 +87,7 @@ def test_a_stopping_leader_is_replaced_by_the_follower_that_has_caught_up(cluste
     # A shutdown waits only five seconds, in which a slow machine may not copy all records.
     end_offset = f'vltava_log_end_offset{{topic="{TOPIC}"'
     wait_for("the follower to catch up", lambda: controller.metric(end_offset) == RECORDS)
+    assert lagging.node_id in cluster.topic_as_known_by(controller, TOPIC)[0]["isr"]
     leader.signal(signal.SIGTERM)
     wait_for("the election", lambda: cluster.topic_as_known_by(controller, TOPIC)[0]["leader"] != leader.node_id)
     lagging.resume()
