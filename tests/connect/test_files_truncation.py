@@ -56,7 +56,6 @@ class Sink:
         assert self.worker.task(f"{self.topic}-sink")["gaps"] == gaps
 
 
-@pytest.mark.long
 def test_an_idle_sink_restores_the_lines_after_a_copy(make_worker, cluster, tmp_path, name):
     sink = Sink(make_worker, cluster, tmp_path, name)
     sink.write("copied")
@@ -344,8 +343,7 @@ def test_a_deleted_sink_leaves_no_state(make_worker, cluster, tmp_path, name):
     assert name not in offsets.read_text()
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("part", ["lost", "sink"])
+@pytest.mark.parametrize("part", ["lost", pytest.param("sink", marks=LONG)])
 def test_malformed_state_stops_the_sink_until_it_is_created_again(make_worker, cluster, tmp_path, part):
     sink, name = Sink(make_worker, cluster, tmp_path, f"malformed_{part}"), f"malformed_{part}-sink"
     sink.write("first")

@@ -64,7 +64,6 @@ def test_racing_writers_agree_and_every_broker_reads_their_writes_at_once(new_cl
             assert sorted(pool.map(write, [f"race-{number}"] * 3, registries, competing)) == [number, 40901, 40901]
 
 
-@pytest.mark.long
 def test_no_id_is_lost_or_reused_through_kills_and_compaction(new_cluster, long):
     cluster, registries = start(new_cluster)
     given = {"first": persist(lambda: registries[0].register("shared", record("R", "first")))}

@@ -69,7 +69,6 @@ def test_a_typed_record_is_encoded_with_its_subjects_schema(page, cluster, broke
     assert [message.value() for message in read(cluster, topic)] == [framed(schema_id, payload)]
 
 
-@pytest.mark.long
 def test_a_subject_shows_its_versions_and_their_differences(page, broker, registry):
     registry.register("shown-part", record("Part"))
     references = {"references": [{"name": "Part", "subject": "shown-part", "version": 1}]}

@@ -70,7 +70,6 @@ def test_validation_equals_pythons(registry, long):
     assert min(counts[True], counts[False]) > counts.total() / 5
 
 
-@pytest.mark.long
 def test_the_built_in_meta_schemas_judge_as_the_published_ones(registry, long):
     counts, rng = Counter(), random.Random(3)
     drafts = [getattr(validators, f"Draft{name}Validator") for name in ("4", "6", "7", "201909", "202012")]

@@ -114,7 +114,6 @@ def test_what_is_called_compatible_decodes(registry, tmp_path, long):
     assert not counts["INVALID"] and min(counts.values()) > counts.total() / 10
 
 
-@pytest.mark.long
 def test_each_side_reads_the_others_json(cluster, registry, tmp_path, long):
     topic, messages, records = f"protobuf-json-{long}", [], []
     for seed in range(40 if long else 8):

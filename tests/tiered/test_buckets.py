@@ -19,6 +19,10 @@ KMS_SETTINGS = {"sse.algorithm": "aws:kms", "sse.kms.key.id": KMS_KEY, "sse.buck
 KAFKA_STORAGE_ERROR = 56
 
 
+def long(*values, **options):
+    return pytest.param(*values, marks=pytest.mark.long, **options)
+
+
 @pytest.fixture
 def serve():
     with ExitStack() as servers:
@@ -43,15 +47,14 @@ def assert_logged(cluster, message, secrets):
     assert not [secret for secret in secrets if secret in cluster.broker(1).log_text()]
 
 
-@pytest.mark.long(except_ids=["kms-lock-token"])
 @pytest.mark.parametrize(("mock", "settings"), [
     pytest.param(partial(MockS3, KMS_POLICY, object_lock=True, token=TOKEN),
                  KMS_SETTINGS | {"checksum.algorithm": "SHA256", "session.token": TOKEN}, id="kms-lock-token"),
-    pytest.param(partial(MockS3, {SSE: "AES256"}, bulk_delete=False),
-                 {"sse.algorithm": "AES256", "bulk.delete.enable": "false"}, id="sse-s3-without-bulk-deletion"),
+    long(partial(MockS3, {SSE: "AES256"}, bulk_delete=False),
+         {"sse.algorithm": "AES256", "bulk.delete.enable": "false"}, id="sse-s3-without-bulk-deletion"),
     pytest.param(MockGcs, {}, id="gcs"),
     pytest.param(MockAzure, {}, id="azure-key"),
-    pytest.param(partial(MockAzure, sas=True), {}, id="azure-sas"),
+    long(partial(MockAzure, sas=True), {}, id="azure-sas"),
 ])
 def test_a_bucket_is_written_read_and_emptied_around_a_locked_object(serve, start, mock, settings):
     bucket = serve(mock())
@@ -118,8 +121,7 @@ def test_listings_avoid_the_delete_markers_of_claims_and_still_find_a_second_wri
     assert_logged(cluster, "another cluster from the same disks", bucket.secrets)
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("named", ["key.json", "missing.json", "federation.json"])
+@pytest.mark.parametrize("named", ["key.json", long("missing.json"), "federation.json"])
 def test_googles_variable_comes_before_gclouds_file_if_it_names_a_key(serve, start, tmp_path, monkeypatch, named):
     """A service account signs its own token. gcloud's file always has a key, so the broker has no reason to look for a
     metadata server. The bucket accepts only the key that the broker should choose."""
@@ -177,7 +179,7 @@ def test_a_server_without_bulk_deletion_is_named(serve, start):
     assert_logged(topic.cluster, "needs vltava.remote.storage.bulk.delete.enable=false", bucket.secrets)
 
 
-@pytest.mark.parametrize("scheme", ["https", pytest.param("http", marks=pytest.mark.long)])
+@pytest.mark.parametrize("scheme", ["https", long("http")])
 def test_a_store_is_reached_only_through_the_proxy(serve, start, tmp_path, monkeypatch, scheme):
     bucket = MockS3()
     if scheme == "https":

@@ -64,7 +64,7 @@ const SUITES: &[Suite] = &[
     tests(Brokers, "schemas", "Schema registry and serializers", runners::schemas),
     tests(Brokers, "security", "TLS, SASL, ACLs and quotas", runners::security),
     tests(Brokers, "cli", "Command line beside Kafka's tools 4.3.1", runners::cli),
-    tests(Brokers, "connect", "Connect, change capture and MirrorMaker 2", runners::connect),
+    tests(Brokers, "connect", "Connect and change capture", runners::connect),
     tests(Brokers, "differential", "The same requests to Vltava and Apache Kafka 4.4.0", |selection| {
         run(&mut runners::differential(selection)?)
     }),
@@ -78,7 +78,7 @@ const SUITES: &[Suite] = &[
     tests(Brokers, "readme", "README, quick start and tarball", runners::readme),
     tests(Brokers, "packages", "Temporary clusters, and the Python and npm packages", runners::packages),
     tests(Brokers, "queues", "Share groups and dead letters", runners::queues),
-    tests(Brokers, "streams", "Streams beside Kafka Streams 4.3.1, and the examples", runners::streams),
+    tests(Brokers, "streams", "Streams beside Kafka's test driver 4.3.1, and the examples", runners::streams),
     tests(Brokers, "streams-groups", "Streams groups with Kafka Streams 4.4.0", runners::streams_groups),
     tests(Brokers, "franz-go", "Go clients: franz-go, kafka-go and sarama", runners::go),
     tests(Brokers, "confluent", "confluent-kafka 2.16.1", runners::confluent),
@@ -99,7 +99,7 @@ const SUITES: &[Suite] = &[
     tests(Long, "long-security", "More of TLS, SASL, ACLs and quotas", runners::security),
     tests(Long, "long-console", "More of the web console", runners::console),
     tests(Long, "long-schemas", "More of the schema registry", runners::schemas),
-    tests(Long, "long-connect", "More of Connect and change capture", runners::connect),
+    tests(Long, "long-connect", "More of Connect, Debezium and MirrorMaker 2", runners::connect),
     tests(Long, "long-mirror", "Mirrors and imports of older Kafkas, and the runbook", runners::mirror),
     tests(Long, "long-tiered", "Tiered storage, larger and beside Apache Kafka 4.4.0", runners::tiered),
     tests(Long, "long-streams", "More of Streams, and the library as a git dependency", runners::streams),
