@@ -16,7 +16,7 @@ concurrency:
 
 jobs:
   suites:
-    name: Lints and all suites (x86-64)
+    name: Lints, Rust tests and real brokers (x86-64)
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container:
@@ -34,6 +34,16 @@ jobs:
           path: |
             target/*.log
             target/*-tests/**/*.log
+
+  simulator:
+    name: Simulator
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v4
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: cargo xtask test sim
 
   arm:
     name: Workspace tests (Arm)

@@ -1,5 +1,5 @@
 //! Decides which suites run side by side. A phase begins when the one before it has ended, so brokers never compete with
-//! a compiler or the simulator.
+//! a compiler.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};

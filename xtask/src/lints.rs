@@ -16,6 +16,10 @@ pub const LINT_WHILE_BUILDING: [(&str, &str); 2] =
 pub fn check() -> anyhow::Result<()> {
     all_but_clippy()?;
     run(cargo().args(["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]))?;
+    simulator()
+}
+
+pub fn simulator() -> anyhow::Result<()> {
     run(sim_cargo("clippy", "sim").args(["--all-targets", "--", "-D", "warnings"]))
 }
 

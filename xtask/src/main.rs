@@ -45,7 +45,7 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Task {
-    /// Run what every change must pass: lints, the workspace's tests, the simulator, real brokers and real clients.
+    /// Run what every change must pass: lints, the workspace's tests, real brokers and real clients.
     Test {
         /// Run only these suites.
         #[arg(value_parser = suites::parser(), conflicts_with = "long_run")]

@@ -54,9 +54,8 @@ const fn whole(phase: Phase, name: &'static str, title: &'static str, run: fn() 
 const SUITES: &[Suite] = &[
     whole(Build, "style", "rustfmt, ruff, mypy, ESLint, javac and go vet", lints::all_but_clippy),
     whole(Build, "workspace-build", "Build of the broker, the tests and the examples", runners::workspace_build),
-    whole(Build, "sim-build", "Build of the simulator", || run(sim::tests_command().arg("--no-run"))),
     tests(RustTests, "workspace", "Tests of all crates and the fuzzers' corpora, without root", runners::workspace),
-    tests(RustTests, "sim", "Whole clusters on a simulated clock, network and disk", runners::simulator),
+    whole(RustTests, "sim-lints", "Clippy on the simulator and its tests", lints::simulator),
     tests(RustTests, "privileged", "Storage on full file systems. Needs root or sudo", runners::privileged),
     tests(Brokers, "cluster", "Faults on real broker processes, and upgrades", runners::cluster),
     // Long before chaos, whose new network interfaces make Chromium abort its requests.
@@ -116,6 +115,7 @@ const SUITES: &[Suite] = &[
     whole(Long, "long-elections", "The model of elections, with more faults", runners::long_elections),
     whole(Long, "long-balancer", "The balancer in a modelled month, with every plan", runners::long_balancer),
     whole(Long, "long-files", "File rotation, more seeds", runners::long_files),
+    tests(Long, "sim", "Whole clusters on a simulated clock, network and disk", runners::simulator),
     whole(Long, "long-sim-storage", "Simulated storage, more seeds", runners::long_sim_storage),
     whole(Long, "long-sim-features", "Simulated features, more seeds", runners::long_sim_features),
     whole(Long, "long-sim-damage", "Simulated damage to one broker's files", runners::long_sim_damage),
@@ -144,6 +144,7 @@ const SUITES: &[Suite] = &[
     ),
     whole(OnRequest, "weeks", "Three weeks of faked time with default timers", runners::weeks),
     whole(OnRequest, "lints", "The suite style, and clippy", lints::check),
+    whole(OnRequest, "sim-build", "Build of the simulator", || run(sim::tests_command().arg("--no-run"))),
     whole(OnRequest, "broker-build", "Build of the broker that the suites test", || TestBuild::Dev.broker().map(drop)),
 ];
 
