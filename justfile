@@ -8,7 +8,7 @@ default:
 check:
     cargo xtask check
 
-# Run what CI runs, or only the suites named; `-k TEXT` selects their tests by name.
+# Run what .ci/run runs, or only the suites named; `-k TEXT` selects their tests by name.
 [positional-arguments]
 test *suites:
     cargo xtask test "$@"

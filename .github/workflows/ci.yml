@@ -38,7 +38,8 @@ jobs:
   simulator:
     name: Simulator
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    # Longer than the suite's own timeout, which names the test that hangs.
+    timeout-minutes: 200
     container: rust:1.95-bookworm
     steps:
       - uses: actions/checkout@v4
