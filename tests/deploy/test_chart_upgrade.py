@@ -10,7 +10,7 @@ from test_chart_workers import CHART, SECURED, helm, render
 
 #: git archive --format=tar.gz --prefix=vltava/ <release>:deploy/helm/vltava
 RELEASED = sorted(Path(__file__).parent.glob("*-chart.tar.gz"))
-LAST = Path(__file__).with_name("d3f33d2-chart.tar.gz")
+LAST = Path(__file__).with_name("284705e-chart.tar.gz")
 EVERYTHING = SECURED | {
     "replicas": 4, "storage": {"className": "fast", "journalSize": "1Gi"}, "rack": {"fromNode": True},
     "console": {"enabled": True}, "external": {"enabled": True}, "podLabels": {"team": "a"},
@@ -33,9 +33,9 @@ each_release = pytest.mark.parametrize("released", RELEASED, ids=lambda path: pa
 
 
 def comparable(resource, released):
-    """Without the chart's version, and for older charts without the checksum of the pod template's text."""
+    """Without the chart's version, and for that of 0.1.4 without the checksum of the pod template's text."""
     resource["metadata"]["labels"].pop("helm.sh/chart")
-    if released != LAST:
+    if released.name.startswith("8ce3c53"):
         resource["metadata"].get("annotations", {}).pop("vltava/pod-template", None)
     return resource
 

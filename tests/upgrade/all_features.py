@@ -27,7 +27,7 @@ from harness.topics import consume
 from . import archives, fixture
 from .power_loss import drop_unsynced_tails
 
-RELEASES = ["865f5ab", "b2f62a8", "db78b2b", "8ce3c53", "d3f33d2"]
+RELEASES = ["865f5ab", "b2f62a8", "db78b2b", "8ce3c53", "d3f33d2", "284705e"]
 #: The Streams library of each later release writes its store and changelog with the code of b2f62a8.
 STREAMS_RELEASES = ["865f5ab", "b2f62a8"]
 

@@ -6,8 +6,8 @@ use std::process::Command;
 use crate::cluster::TestBuild;
 use crate::{cargo, install, python_module, root, run, target};
 
-/// The commit of release 0.1.5.
-pub const LAST_RELEASE: &str = "d3f33d2";
+/// The commit of release 0.1.6.
+pub const LAST_RELEASE: &str = "284705e";
 
 /// Rolls three brokers from `old`, or from a build of the last release, to this checkout and back, and tests a quorum of both.
 pub fn roll(old: Option<PathBuf>) -> anyhow::Result<()> {

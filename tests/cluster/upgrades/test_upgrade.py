@@ -23,6 +23,7 @@ LEVELS = {
     "db78b2b": LEVELS_OF_DB78B2B,
     "8ce3c53": LEVELS_OF_DB78B2B | {"balancer.version": 2, "controller.version": 4},
     "d3f33d2": LEVELS_OF_DB78B2B | {"balancer.version": 2, "controller.version": 5, "storage.version": 2},
+    "284705e": LEVELS_OF_DB78B2B | {"balancer.version": 2, "controller.version": 5, "storage.version": 2},
 }
 
 

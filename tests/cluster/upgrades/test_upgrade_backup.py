@@ -10,10 +10,11 @@ from upgrade import archives, backup
 from upgrade.backup import CONFIGS, EARLY, LATE, SCHEMAS, START_OFFSET, Backups
 from upgrade.services import committed
 
+LONG_RELEASES = [pytest.param(release, marks=pytest.mark.long) for release in ("8ce3c53", "d3f33d2")]
 ORDERS = list(enumerate(EARLY + LATE))[START_OFFSET:]
 
 
-@pytest.fixture(params=["db78b2b", pytest.param("8ce3c53", marks=pytest.mark.long), "d3f33d2"])
+@pytest.fixture(params=["db78b2b", *LONG_RELEASES, "284705e"])
 def old(request, tmp_path):
     """It has not started."""
     archives.unpack(f"{request.param}-backup", tmp_path)

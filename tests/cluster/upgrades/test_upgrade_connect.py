@@ -10,7 +10,7 @@ from upgrade.all_features import LINES, Installation
 from upgrade.capture import FIRST_SEGMENT, INTERRUPTED, MIGRATED, STREAMING, Shop, changes
 from upgrade.workers import get, wait_state
 
-RELEASES_WITH_TABLE_STATE = [pytest.param("8ce3c53", marks=pytest.mark.long), "d3f33d2"]
+RELEASES_WITH_TABLE_STATE = [*(pytest.param(it, marks=pytest.mark.long) for it in ("8ce3c53", "d3f33d2")), "284705e"]
 
 
 @pytest.fixture(scope="module", params=[*RELEASES_WITH_TABLE_STATE, "db78b2b"])

@@ -18,7 +18,7 @@ ORDERS = [*FROM_KAFKA, FROM_RELEASE, b"after the upgrade"]
 UNFINALIZED = "keeps Kafka's files"
 
 
-@pytest.fixture(params=["8ce3c53", "d3f33d2"])
+@pytest.fixture(params=["8ce3c53", pytest.param("d3f33d2", marks=pytest.mark.long), "284705e"])
 def upgraded(request, tmp_path):
     archives.unpack(f"{request.param}-import", tmp_path)
     cluster = fixture.single_broker(tmp_path)

@@ -12,7 +12,7 @@ from upgrade import archives, fixture, jobs
 from upgrade.jobs import CLOSED_SEGMENTS, INTERRUPTED_AT, PROGRESS
 
 
-@pytest.mark.parametrize("release", ["8ce3c53", "d3f33d2"])
+@pytest.mark.parametrize("release", ["8ce3c53", pytest.param("d3f33d2", marks=pytest.mark.long), "284705e"])
 @pytest.mark.parametrize("has_progress, segments, producers", [
     (True, CLOSED_SEGMENTS - INTERRUPTED_AT, []),
     (False, 2 * CLOSED_SEGMENTS, [fixture.PRODUCER_ID]),

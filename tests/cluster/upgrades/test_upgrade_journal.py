@@ -15,7 +15,7 @@ from upgrade.levels import finalize_and_restart
 DAMAGED = "part of the journal is torn, corrupt or missing"
 
 
-@pytest.fixture(params=["8ce3c53", "d3f33d2"])
+@pytest.fixture(params=["8ce3c53", pytest.param("d3f33d2", marks=pytest.mark.long), "284705e"])
 def cluster(request, placement, tmp_path):
     """It has not started."""
     archives.unpack(f"{request.param}-journal", tmp_path)
@@ -48,7 +48,7 @@ def test_records_that_only_the_journal_holds_are_served(cluster, change):
     assert DAMAGED not in broker.log_text()
 
 
-@pytest.mark.parametrize("release", ["d3f33d2"])
+@pytest.mark.parametrize("release", [pytest.param("d3f33d2", marks=pytest.mark.long), "284705e"])
 def test_records_beyond_the_first_64_mib_of_a_journal_file_are_served(release, tmp_path):
     archives.unpack(f"{release}-large-journal", tmp_path)
     cluster = fixture.single_broker(tmp_path)

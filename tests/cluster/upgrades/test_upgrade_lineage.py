@@ -11,7 +11,7 @@ from upgrade.lineage import BACKUP
 STALE = "the metadata is older than this directory"
 
 
-@pytest.fixture(params=["8ce3c53", "d3f33d2"])
+@pytest.fixture(params=["8ce3c53", pytest.param("d3f33d2", marks=pytest.mark.long), "284705e"])
 def cluster(request, tmp_path):
     """It has not started."""
     archives.unpack(f"{request.param}-lineage", tmp_path)

@@ -10,7 +10,7 @@ from upgrade import archives, outage
 from upgrade.replicas import items
 
 
-@pytest.fixture(scope="module", params=["d3f33d2"])
+@pytest.fixture(scope="module", params=[pytest.param("d3f33d2", marks=pytest.mark.long), "284705e"])
 def upgraded(request, tmp_path_factory):
     directory = tmp_path_factory.mktemp("outage")
     archives.unpack(f"{request.param}-outage", directory)

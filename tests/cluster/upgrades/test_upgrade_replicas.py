@@ -15,7 +15,7 @@ from upgrade.replicas import ABSENT, DRAINING, KEEPER, LATER, SHARED, TAIL, WINN
 SET_ASIDE_TAIL = list(enumerate(TAIL, 1))
 
 
-@pytest.fixture(params=["db78b2b", "8ce3c53", "d3f33d2"])
+@pytest.fixture(params=["db78b2b", "8ce3c53", pytest.param("d3f33d2", marks=pytest.mark.long), "284705e"])
 def cluster(request, tmp_path):
     """Each test starts the brokers that it needs."""
     archives.unpack(f"{request.param}-replicas", tmp_path)

@@ -13,7 +13,8 @@ from upgrade.all_features import Installation
 from upgrade.levels import finalize_and_restart
 from upgrade.services import MIRRORED, ONLY_LOCAL, ONLY_REMOTE, SCHEMAS, Services, commit, committed
 
-RELEASES = ["b2f62a8", "db78b2b", pytest.param("8ce3c53", marks=pytest.mark.long), "d3f33d2"]
+RELEASES = ["b2f62a8", "db78b2b", *(pytest.param(it, marks=pytest.mark.long) for it in ("8ce3c53", "d3f33d2")),
+            "284705e"]
 
 
 def unpack(release, directory):

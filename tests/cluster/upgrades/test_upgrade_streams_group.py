@@ -12,7 +12,7 @@ from upgrade.streams_group import CHANGELOG, GROUP, INPUT, REPARTITION, Member, 
 INVALID_REQUEST = 42
 
 
-@pytest.fixture(params=["db78b2b", "8ce3c53", "d3f33d2"])
+@pytest.fixture(params=["db78b2b", "8ce3c53", pytest.param("d3f33d2", marks=pytest.mark.long), "284705e"])
 def upgraded(request, tmp_path):
     archives.unpack(f"{request.param}-streams-group", tmp_path)
     installation = StreamsGroup(tmp_path)
