@@ -13,6 +13,7 @@ from harness.history import EAGER, read_all
 from harness.processes import REPLICATED, binary, wait_for
 from harness.startup import command
 from harness.topics import consume, create_topic
+from harness.wire import crc32c
 
 FREQUENT_SWEEPS = {"log_retention_check_interval_ms": "100"}
 DAMAGE = {
@@ -148,6 +149,25 @@ def test_topics_deleted_during_an_outage_raise_no_alert(make_cluster):
     wait_for("the metric", lambda: last_copies(absent) == {"deleted-topic": 0})
     assert items(other) == []
     assert export(absent.data / "recreated-0") == []
+
+
+def test_only_an_operator_deletes_a_last_copy(make_cluster):
+    cluster = make_cluster(1, **FREQUENT_SWEEPS)
+    (broker,) = cluster.brokers
+    fill(cluster, ["orders"])
+    cluster.stop()
+    item = shutil.copytree(broker.data / "orders-0", broker.data / f"orders-0.{7:032x}-stray")
+    ten_years = 3650 * 86400
+    ages = f"{ten_years * 1000} false {item.name}\n"
+    (broker.data / "vltava-set-aside-ages").write_text(f"{crc32c(ages.encode())}\n{ages}")
+    cluster.start()
+    wait_for("a sweep", lambda: last_copies(broker) or not item.exists())
+    assert [found["age_seconds"] >= ten_years for found in items(broker)] == [True]
+
+    cluster.stop()
+    broker.settings["vltava.set.aside.last.copy.retention.ms"] = "86400000"
+    cluster.start()
+    wait_for("the operator's limit", lambda: not item.exists())
 
 
 def test_a_stray_log_is_reported_exported_adopted_and_dropped(make_cluster):

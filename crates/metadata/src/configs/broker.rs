@@ -570,7 +570,7 @@ const GENERAL: &[ConfigDef] = &[
         .at_least(-1)
         .honoured()
         .doc("The running time for which replaced set-aside data is kept. -1 is unlimited."),
-    long("vltava.set.aside.last.copy.retention.ms", "2592000000", Low)
+    long("vltava.set.aside.last.copy.retention.ms", "-1", Low)
         .at_least(-1)
         .honoured()
         .doc("The running time for which set-aside data that may be the last copy is kept. -1 is unlimited."),

@@ -232,9 +232,7 @@ pub fn set_aside_data(facts: &Facts) -> Vec<Finding> {
         let problem = format!(
             "log directory {path} of broker {id} has set-aside data that may be the last copy (items: {last_copies})"
         );
-        let fix = format!(
-            "Run `vltava set-aside list {path}` on its host. Export or adopt each item before it expires, then drop it."
-        );
+        let fix = format!("Run `vltava set-aside list {path}` on its host. Export or adopt each item, then drop it.");
         (*last_copies > 0).then(|| Finding::warning(Check::Disks, problem, fix))
     };
     let brokers = facts.brokers.iter();
