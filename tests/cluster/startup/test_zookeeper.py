@@ -15,6 +15,7 @@ from harness.zookeeper import ZooKeeper
 from test_startup import METADATA, write_record
 
 WAITS_FOR_MEMBERS = "but none reports a controller"
+ONE_REPLICA = {"offsets.topic.replication.factor": "1"}
 
 
 @pytest.fixture
@@ -194,9 +195,20 @@ def test_the_others_wait_for_a_founder_that_failed_to_start(tutorial, zookeeper)
     wait_for_voters(cluster.start())
 
 
+@pytest.mark.parametrize("host", ["127.1", "localhost"])
+def test_a_broker_with_a_replication_factor_above_one_never_runs_alone(tutorial, zookeeper, host):
+    cluster = tutorial(1, {"zookeeper.connect": f"{host}:{zookeeper.port}", "zookeeper.connection.timeout.ms": "0"})
+    (broker,) = cluster.brokers
+    start_until("no ZooKeeper at", broker)
+    assert "Start ZooKeeper, or set controller.quorum.voters" in broker.log_text()
+    zookeeper.start()
+    cluster.wait_ready()
+    assert "ZooKeeper lists no broker with data, so this broker forms the cluster" in broker.log_text()
+
+
 @pytest.mark.long
 def test_brokers_that_started_alone_report_each_other_and_can_be_joined(tutorial, zookeeper):
-    cluster = tutorial(2, {"zookeeper.connection.timeout.ms": "100"})
+    cluster = tutorial(2, {"zookeeper.connection.timeout.ms": "100"} | ONE_REPLICA)
     first, second = cluster.brokers
     start_until("this broker runs alone", first)
     cluster.wait_ready()
@@ -212,7 +224,7 @@ def test_brokers_that_started_alone_report_each_other_and_can_be_joined(tutorial
 
 @pytest.mark.long
 def test_copies_on_one_host_join_the_first_once_zookeeper_runs(tutorial, zookeeper):
-    cluster = tutorial(3, {"zookeeper.connect": f"localhost:{zookeeper.port}"})
+    cluster = tutorial(3, {"zookeeper.connect": f"localhost:{zookeeper.port}"} | ONE_REPLICA)
     first, *others = cluster.brokers
     start_until("ready for clients", first)
     start_until("no ZooKeeper at", *others)
@@ -333,7 +345,7 @@ def test_a_wiped_broker_without_an_id_does_not_stay_alone(tutorial, zookeeper):
     zookeeper.destroy()
     wiped = kill_controller(cluster)
     wiped.wipe()
-    wiped.settings["zookeeper.connection.timeout.ms"] = "100"
+    wiped.settings |= {"zookeeper.connection.timeout.ms": "100"} | ONE_REPLICA
     assert "this node has formed a new cluster" in refusal(wiped)
 
 
@@ -358,5 +370,5 @@ def test_a_lone_broker_does_not_wait_for_a_zookeeper_that_was_removed(tutorial):
     settings = {"zookeeper.connect": "zookeeper..invalid", "zookeeper.connection.timeout.ms": "120000"}
     (replicated,) = tutorial(1, settings | {"zookeeper.connect": "other..invalid"}).brokers
     start_until("no ZooKeeper at", replicated)
-    start_until("ready for clients", *tutorial(1, settings | {"offsets.topic.replication.factor": "1"}).brokers)
+    start_until("ready for clients", *tutorial(1, settings | ONE_REPLICA).brokers)
     assert "runs alone" not in replicated.log_text()

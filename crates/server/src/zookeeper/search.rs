@@ -46,7 +46,9 @@ pub async fn run(
 ) -> anyhow::Result<Option<Session>> {
     task::block_in_place(|| Security::load(config))?.install();
     let connection_timeout = connection_timeout(config);
-    let (started_at, mut expects_zookeeper) = (Instant::now(), asks_for_replicas(config));
+    let needs_others = asks_for_replicas(config);
+    let started_at = Instant::now();
+    let mut expects_zookeeper = false;
     let mut search = Search { config, known_id, ensemble, session: None, has_seen_others: false };
     // The current reason to wait, since when it applies, and when it was last logged.
     let mut waiting: Option<(Wait, Instant, Instant)> = None;
@@ -57,6 +59,7 @@ pub async fn run(
             Ok(Step::Fail(error)) => return Err(error),
             Ok(Step::Wait(wait)) => wait,
             Err(error) if error.is::<MalformedRoster>() => return Err(error),
+            Err(error) if needs_others => Wait::ZooKeeperForReplicas(error),
             Err(error) => Wait::ZooKeeper(error),
         };
         let now = Instant::now();
@@ -132,6 +135,11 @@ enum Step {
 enum Wait {
     #[error("{0:#}")]
     ZooKeeper(anyhow::Error),
+    #[error(
+        "{0:#}. This broker does not run alone, because its settings name a replication factor above 1. Start \
+         ZooKeeper, or set controller.quorum.voters"
+    )]
+    ZooKeeperForReplicas(anyhow::Error),
     #[error("other brokers may still be registering in ZooKeeper")]
     Registration,
     #[error("another broker on this host has not registered in ZooKeeper yet")]
@@ -249,7 +257,7 @@ async fn resolves(ensemble: &Ensemble) -> bool {
     join_all(lookups).await.contains(&true)
 }
 
-/// Such settings were hardly written for a lone broker.
+/// Such settings were written for a cluster, so the broker waits for ZooKeeper without a time limit.
 fn asks_for_replicas(config: &BrokerConfig) -> bool {
     let factors =
         ["default.replication.factor", "offsets.topic.replication.factor", "transaction.state.log.replication.factor"];
@@ -260,7 +268,7 @@ fn number(config: &BrokerConfig, name: &str) -> Option<u64> {
     setting(config, name)?.parse().ok()
 }
 
-/// How long to wait for ZooKeeper.
+/// How long to wait for ZooKeeper, or for another broker to register there.
 fn connection_timeout(config: &BrokerConfig) -> Duration {
     match number(config, "zookeeper.connection.timeout.ms") {
         Some(millis) => Duration::from_millis(millis).min(MAX_CONNECTION_TIMEOUT),
