@@ -1,6 +1,6 @@
 //! Parses the parts of an ACL as people write them.
 
-use vltava_acl::{Operation, ResourceType, WILDCARD};
+use vltava_acl::{AclBinding, Operation, PatternType, ResourceType, WILDCARD};
 
 /// Reads `DescribeConfigs`, `describe-configs` or `DESCRIBE_CONFIGS`.
 pub fn operation(text: &str) -> Result<Operation, String> {
@@ -39,6 +39,13 @@ pub fn host(text: &str) -> Result<String, &'static str> {
 pub fn check_name(resource_type: ResourceType, name: &str, is_prefix: bool) -> Result<(), String> {
     let is_glob = name.contains('*') && (is_prefix || name != WILDCARD);
     if is_glob && resource_type == ResourceType::Topic { Err(format!("{name} matches no topic")) } else { Ok(()) }
+}
+
+/// Why no request can ever match the ACL's principal, host or resource name.
+pub fn check_matches(acl: &AclBinding) -> Result<(), String> {
+    principal(&acl.principal)?;
+    host(&acl.host).map_err(|problem| format!("as its host, {problem}"))?;
+    check_name(acl.resource_type, &acl.resource_name, acl.pattern_type == PatternType::Prefixed)
 }
 
 fn join(operations: &[Operation]) -> String {

@@ -194,21 +194,18 @@ impl Desired {
             _ => return Err(node.place.error("an ACL needs one topic, group or transactionalId, or cluster: true")),
         };
         let written = node.require("principal")?.name()?;
-        let principal = acl_names::principal(written).unwrap_or_else(|problem| {
-            self.warnings.push(node.place.error(format!("this ACL matches nobody: {problem}")));
-            written.to_owned()
-        });
+        let principal = acl_names::principal(written).unwrap_or_else(|_| written.to_owned());
         let is_prefix = node.get("prefix").map(Node::boolean).transpose()?.unwrap_or(false);
         let rule = Rule { principal: &principal, resource_type, name, is_prefix };
         self.add_acls(&rule, node.require("operations")?.one_or_many(), node.get("permission"), node)
     }
 
-    /// An ACL that has no effect is only a warning, because a cluster may hold it and an export then has it.
+    /// An ACL that has no effect is only a warning here, because a cluster may hold it and an export then has it. The plan
+    /// refuses to add such a denial.
     fn add_acls(&mut self, rule: &Rule<'_>, operations: &[Node], permission: Option<&Node>, node: &Node) -> Outcome {
         let host = node.get("host").map(Node::name).transpose()?.unwrap_or(WILDCARD);
         let permission = permission.map(|node| node.choice(&PERMISSIONS)).transpose()?.unwrap_or(Permission::Allow);
-        let mut problems = Vec::from_iter(acl_names::host(host).err().map(|problem| format!("as its host, {problem}")));
-        problems.extend(acl_names::check_name(rule.resource_type, rule.name, rule.is_prefix).err());
+        let mut problems = BTreeSet::new();
         for operation in operations {
             let operation =
                 acl_names::operation(operation.text()?).map_err(|problem| operation.place.error(problem))?;
@@ -223,6 +220,7 @@ impl Desired {
                 permission,
             };
             acl.validate().map_err(|problem| node.place.error(problem))?;
+            problems.extend(acl_names::check_matches(&acl).err());
             self.acls.get_or_insert_default().insert(acl, node.place.clone());
         }
         self.warnings

@@ -132,12 +132,23 @@ fn no_flag_allows_some_steps() {
         ("users: [{name: me, password: {env: A}, mechanisms: scram-sha-256}]", "no longer log in"),
         ("acls: [{principal: me, operations: read, topic: a}]", "no longer change ACLs"),
         ("acls: [{principal: '*', permission: deny, operations: alter, cluster: true}]", "no longer change ACLs"),
+        ("acls: [{principal: eve, permission: deny, operations: read, topic: 'pay-*'}]", "would deny nothing"),
+        ("acls: [{principal: 'user:eve', permission: deny, operations: read, topic: a}]", "would deny nothing"),
+        ("acls: [{principal: eve, permission: deny, operations: read, topic: a, host: db}]", "would deny nothing"),
     ] {
         let mut plan = plan(&read(text).unwrap(), &cluster(), false);
         plan.judge(&cluster().facts(String::new()));
         let refusals = plan.refusals(true);
         assert!(refusals.first().is_some_and(|line| line.starts_with("f:1: ") && line.contains(cause)), "{text}");
     }
+}
+
+#[test]
+fn an_ineffective_denial_that_the_cluster_holds_still_applies() {
+    let text = "acls: [{principal: eve, permission: deny, operations: read, topic: 'pay-*'}]";
+    let mut state = cluster();
+    state.acls.as_mut().unwrap().extend(acls(text));
+    assert!(plan(&read(text).unwrap(), &state, false).steps.is_empty());
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use vltava_acl::{AclBinding, Permission};
 use vltava_security::sasl::{ScramMechanism, scram};
 
+use crate::acl_names;
 use crate::apply::desired::{Desired, login_names, quota_entity};
 use crate::apply::state::State;
 use crate::apply::step::{Change, Stage, Step};
@@ -85,7 +86,10 @@ pub fn users(desired: &Desired, state: &State, prune: bool) -> Vec<Step> {
 pub fn acls(desired: &Desired, state: &State, prune: bool) -> Vec<Step> {
     let none = BTreeMap::new();
     let (listed, prune) = (desired.acls.as_ref().unwrap_or(&none), prune && desired.acls.is_some());
-    let add = |(acl, place): (&AclBinding, _)| Step::new(Stage::NewAcls, Some(place), Change::AddAcl(acl.clone()));
+    let add = |(acl, place): (&AclBinding, _)| Step {
+        obstacle: ineffective_denial(acl),
+        ..Step::new(Stage::NewAcls, Some(place), Change::AddAcl(acl.clone()))
+    };
     let Some(current) = &state.acls else {
         let obstacle = || Some("the brokers have no authorizer; set authorizer.class.name".to_owned());
         return listed.iter().map(add).map(|step| Step { obstacle: obstacle(), ..step }).collect();
@@ -101,6 +105,14 @@ pub fn acls(desired: &Desired, state: &State, prune: bool) -> Vec<Step> {
         }
     }
     steps
+}
+
+/// A denial that matches nothing would leave open what its author takes to be closed.
+fn ineffective_denial(acl: &AclBinding) -> Option<String> {
+    if acl.permission != Permission::Deny {
+        return None;
+    }
+    acl_names::check_matches(acl).err().map(|problem| format!("it would deny nothing: {problem}"))
 }
 
 /// Nodes log in as super users.
