@@ -68,13 +68,13 @@ class Authority(Identity):
         self.chain: str = self.certificate.read_text() + parent.chain if parent else ""
 
     def issue(self, name: str, subject: str | None = None, hosts: Sequence[str] = LOOPBACK, days: int = 30,
-              key: Sequence[str] = EC, version: int = 3) -> Identity:
+              key: Sequence[str] = EC, version: int = 3, usages: str = "serverAuth,clientAuth") -> Identity:
         """A certificate for servers and clients, by default with the principal `User:CN=<name>`.
 
         `subject` has OpenSSL's form, such as `/O=Shop/CN=alice`. Negative `days` give an expired certificate.
         """
         identity = Identity(self.directory, name)
-        request = (subject, tuple(hosts), days, tuple(key), version)
+        request = (subject, tuple(hosts), days, tuple(key), version, usages)
         if name in self.issued:
             assert self.issued[name] == request, f"{name} was issued with other properties"
             return identity
@@ -82,7 +82,7 @@ class Authority(Identity):
         openssl("req", "-new", *key, "-nodes", "-utf8", "-multivalue-rdn", "-subj", subject or f"/CN={name}",
                 "-keyout", identity.key, "-out", signing_request)
         names = f"subjectAltName={','.join(map(alternative_name, hosts))}\n" if hosts else ""
-        extensions.write_text(f"basicConstraints=CA:FALSE\nextendedKeyUsage=serverAuth,clientAuth\n{names}")
+        extensions.write_text(f"basicConstraints=CA:FALSE\nextendedKeyUsage={usages}\n{names}")
         certificate = openssl("x509", "-req", "-in", signing_request, "-CA", self.certificate, "-CAkey", self.key,
                               "-set_serial", str(secrets.randbits(63)), "-days", str(days),
                               *(("-extfile", extensions) if version == 3 else ()))

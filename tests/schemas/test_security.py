@@ -4,6 +4,7 @@ import base64
 import http.client
 import json
 import ssl
+from contextlib import closing
 
 import pytest
 from confluent_kafka import Producer
@@ -13,7 +14,8 @@ from confluent_kafka.schema_registry import SchemaRegistryClient
 from console.pages import request
 from harness import certificates, sasl, wire
 from harness.every_login import SMALL_WITH_LONG_SESSION, EveryLogin
-from harness.processes import wait_for
+from harness.peers import Wiretap
+from harness.processes import running, wait_for
 from harness.secure import SecureCluster, listener_port, password
 from schemas.nesting import nested_in_strings
 from schemas.rest import SETTINGS, Registry, framed, record, referring
@@ -56,6 +58,15 @@ def secured(tmp_path_factory):
         yield cluster.start()
     finally:
         cluster.destroy()
+
+
+@pytest.mark.long
+def test_schemas_do_not_cross_a_plain_controller_listener(tmp_path):
+    cluster = SecureCluster(tmp_path, 2, "SASL_SSL", "PLAINTEXT", **SETTINGS, default_replication_factor="2")
+    with closing(Wiretap(cluster)) as wiretap, running(cluster):
+        for broker in cluster.brokers:
+            as_user(broker, "admin").register(f"subject-{broker.node_id}", record("Confidential"))
+        assert wiretap.count(b"Confidential") == 0
 
 
 def test_every_broker_needs_tls_and_a_login(secured):

@@ -1,67 +1,18 @@
 """Only nodes reach the gRPC services, and secured nodes reach each other."""
 
-import re
 import struct
-from pathlib import Path
 
 import pytest
 from confluent_kafka import Producer
 
 from harness import history, sasl, secure, wire
+from harness.peers import PLANES, PREFACE, call, message, services
 from harness.processes import wait_for
 from harness.secure import Access, SecureCluster
-
-ROOT = Path(__file__).resolve().parents[2]
-PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-PLANES = (b"", b"VLTAVA-D")
-DATA, HEADERS, SETTINGS = 0, 1, 4
-END_STREAM, END_HEADERS = 1, 4
-
-
-def services() -> list[str]:
-    """The path of each service's first method, from the definitions, so that none can be missed."""
-    paths = []
-    for file in ROOT.glob("proto/**/*.proto"):
-        text = file.read_text()
-        package = re.search(r"^package ([\w.]+);", text, re.MULTILINE)[1]
-        found = re.findall(r"^service (\w+) \{.*?rpc (\w+)", text, re.MULTILINE | re.DOTALL)
-        paths += [f"/{package}.{service}/{method}" for service, method in found]
-    # It is served only during an import, whose tests cover it.
-    paths.remove("/vltava.import.Import/Announce")
-    assert len(paths) >= 6
-    return paths
-
-
-def frame(kind: int, flags: int, stream: int, payload: bytes) -> bytes:
-    return len(payload).to_bytes(3, "big") + struct.pack(">BBI", kind, flags, stream) + payload
-
-
-def call(connection: wire.Connection, plane: bytes, path: str) -> bytes | None:
-    """Calls a method with an empty message. Returns the response's header block, or None if HTTP/2 is not served."""
-    fields = {":method": "POST", ":scheme": "http", ":authority": "node", ":path": path,
-              "content-type": "application/grpc", "te": "trailers"}
-    block = b"".join(bytes([0, len(name)]) + name.encode() + bytes([len(value)]) + value.encode()
-                     for name, value in fields.items())
-    request = frame(SETTINGS, 0, 0, b"") + frame(HEADERS, END_HEADERS, 1, block) + frame(DATA, END_STREAM, 1, bytes(5))
-    with connection:
-        try:
-            connection.socket.sendall(plane + PREFACE + request)
-            head = connection.read_exactly(9)
-        except (wire.ConnectionClosed, OSError) as error:
-            assert not isinstance(error, TimeoutError), "a refused connection stays open"
-            return None
-        while True:
-            payload = connection.read_exactly(int.from_bytes(head[:3], "big"))
-            if head[3] == HEADERS:
-                return payload
-            head = connection.read_exactly(9)
 
 
 def introduce(access: Access, port: int, token: bytes | None = None) -> tuple[wire.Connection, str]:
     """Runs the handshake between nodes. Returns the connection and the refusal, which is empty for a node."""
-    def message(kind: bytes, payload: bytes) -> bytes:
-        return kind + struct.pack(">I", len(payload)) + payload
-
     connection = access.open(port)
     hello = message(b"H", b"")
     if access.uses_sasl and access.user:

@@ -13,7 +13,7 @@ pub const LAST_RELEASE: &str = "284705e";
 pub fn roll(old: Option<PathBuf>) -> anyhow::Result<()> {
     let old = std::path::absolute(old.map_or_else(build_last_release, Ok)?)?;
     let (python, binaries) = (install::confluent()?, [old, TestBuild::Checked.broker()?]);
-    ["upgrade.rolling", "upgrade.mixed_quorum"]
+    ["upgrade.rolling", "upgrade.mixed_quorum", "upgrade.weak_controller"]
         .iter()
         .try_for_each(|name| run(python_module(python.clone(), name).args(&binaries)))
 }

@@ -27,6 +27,7 @@ use vltava_metadata::controller::{
     ControllerError, ControllerRequest, ControllerResponse, Heartbeat, HeartbeatReply, LogEnd, LogEvidence,
     RegisterBroker,
 };
+use vltava_metadata::record_access::RecordAccess;
 use vltava_metadata::{ClusterImage, Endpoint};
 use vltava_types::{BrokerEpoch, DirectoryId, ErrorCode, IncarnationId, MetadataOffset, TopicPartition};
 
@@ -86,8 +87,9 @@ impl Lifecycle {
         controller: &Arc<dyn Controller>,
         replicas: &Arc<ReplicaManager>,
         incarnation_id: IncarnationId,
+        record_access: Option<RecordAccess<'_>>,
     ) -> Self {
-        let registration = RegisterBroker {
+        let mut registration = RegisterBroker {
             broker_id: config.node_id,
             cluster_id: String::new(),
             incarnation_id,
@@ -99,6 +101,9 @@ impl Lifecycle {
             previous_broker_epoch: replicas.previous_broker_epoch(),
             last_broker_epoch: replicas.last_broker_epoch(),
         };
+        if let Some(access) = record_access {
+            access.add_to(registration.listeners.get_mut(access.listener).expect("the inter-broker listener exists"));
+        }
         let mut lifecycle =
             Self::start_with(config.lifecycle.clone(), Arc::clone(controller), Arc::clone(replicas), registration);
         lifecycle.replicas = Arc::downgrade(replicas);

@@ -7,14 +7,18 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use vltava_admin_messages::reports::Problem;
+use vltava_metadata::record_access::{RecordAccess, needs_weak_listeners};
 use vltava_metadata::{ClusterImage, Endpoint, scram};
-use vltava_peer::gate::{FindHosts, FindScramUser, Gate, Nodes};
+use vltava_peer::gate::{FindHosts, FindScramUser, Gate, Nodes, RecordGate};
 use vltava_peer::listener::SecuredListener;
+use vltava_peer::records::{self, Keys, ListenerCredentials, Tolerated};
 use vltava_peer::security::{Credentials, probe, refusals};
 use vltava_peer::server::Acceptor;
+use vltava_security::NodeKey;
 use vltava_security::sasl::scram::{INITIAL_USERS, InitialUser};
 use vltava_security::sasl::{self, JaasFile, ScramCredential};
 use vltava_security::tls::{self, CertificateInfo, DatedCertificate};
+use vltava_types::BrokerId;
 
 use crate::config::{BrokerConfig, CONSOLE_LISTENER_NAME, NodeListener, SecurityProtocol};
 
@@ -32,6 +36,11 @@ pub struct Security {
     /// For reports only: the console is served before this is loaded, with its own copy.
     console: Option<tls::Acceptor>,
     images: Arc<OnceLock<watch::Receiver<Arc<ClusterImage>>>>,
+    /// Only a broker with a secured listener has one.
+    key: Option<Arc<NodeKey>>,
+    /// Whether the listeners that are too weak for records refuse them.
+    refuses_records: watch::Sender<bool>,
+    tolerated: Tolerated,
 }
 
 impl Security {
@@ -68,8 +77,19 @@ impl Security {
             }
         }
         let console = console_tls(config)?.filter(|_| !listeners.contains_key(CONSOLE_LISTENER_NAME));
-        let security =
-            Self { config: config.clone(), node_listeners, listeners, credentials, console, images: Arc::default() };
+        let needs_key = config.listener(&config.inter_broker_listener).is_some()
+            && listeners.values().any(|listener| !listener.is_plaintext());
+        let security = Self {
+            config: config.clone(),
+            node_listeners,
+            listeners,
+            credentials,
+            console,
+            images: Arc::default(),
+            key: needs_key.then(|| Arc::new(NodeKey::generate())),
+            refuses_records: watch::Sender::new(true),
+            tolerated: Tolerated::default(),
+        };
         security.require_client_usage();
         Ok(security)
     }
@@ -87,9 +107,27 @@ impl Security {
         }
     }
 
-    /// Lets nodes log in as the SCRAM users of the cluster, besides this node's own.
-    pub fn follow_users(&self, images: watch::Receiver<Arc<ClusterImage>>) {
+    /// Lets nodes log in as the SCRAM users of the cluster, and brokers find each other's keys. Call it before any gate is made.
+    pub fn follow_metadata(&self, images: watch::Receiver<Arc<ClusterImage>>) {
         self.images.get_or_init(|| images);
+        let Some(keys) = self.keys() else { return };
+        let mut listeners = Vec::from_iter(self.listeners.iter().map(|(name, listener)| ListenerCredentials {
+            name: name.clone(),
+            tls: listener.tls().cloned(),
+            login: self.login(name),
+        }));
+        listeners.sort_by_key(|listener| listener.name != self.config.inter_broker_listener);
+        records::install(keys, listeners);
+    }
+
+    /// What this broker adds to its registration.
+    #[must_use]
+    pub fn record_access(&self) -> Option<RecordAccess<'_>> {
+        Some(RecordAccess {
+            listener: &self.config.inter_broker_listener,
+            public_key: self.key.as_ref()?.public(),
+            protocol: self.config.record_protocol(),
+        })
     }
 
     /// Whether any listener that this node binds uses TLS or SASL.
@@ -123,7 +161,28 @@ impl Security {
             futures::future::join_all(connectors.map(tls::Connector::watch)),
             futures::future::join_all(self.console.clone().map(tls::Acceptor::watch)),
             self.probe_nodes(),
+            self.guard_weak_listeners(),
         );
+    }
+
+    /// Lets the listeners that are too weak for records serve them only while another broker needs that.
+    async fn guard_weak_listeners(&self) {
+        let is_weak = |it: &NodeListener| {
+            it.bind.is_some() && self.config.is_too_weak_for_records(&it.name, it.security_protocol)
+        };
+        let Some(listener) = self.node_listeners.iter().find(|it| is_weak(it)) else { return };
+        let Some(mut images) = self.images.get().cloned() else { return };
+        loop {
+            let refuses = !needs_weak_listeners(&images.borrow_and_update(), self.config.node_id);
+            if self.refuses_records.send_if_modified(|flag| std::mem::replace(flag, refuses) != refuses) {
+                let state =
+                    if refuses { "no longer serves records" } else { "serves records to brokers of an older release" };
+                tracing::info!("listener {} {state}", listener.name);
+            }
+            if images.changed().await.is_err() {
+                return;
+            }
+        }
     }
 
     /// Tries a handshake with every node after a reload, and with a refused one until it succeeds.
@@ -195,7 +254,24 @@ impl Security {
                  setting must change. See docs/operate/security/nodes.md.",
             )
         });
-        stale.chain(refused).collect()
+        let listener = &self.config.inter_broker_listener;
+        let tolerated = self.tolerated_brokers().into_iter().map(|id| {
+            Problem::warning(
+                format!("serves records to broker {id}, which fails the authentication of listener {listener}"),
+                "Give that broker a certificate and a login that the others accept, and restart it. With security.version 2 \
+                 they refuse it. See docs/operate/security/nodes.md#records.",
+            )
+        });
+        stale.chain(refused).chain(tolerated).collect()
+    }
+
+    /// Leaves out those that have restarted since.
+    fn tolerated_brokers(&self) -> Vec<BrokerId> {
+        let Some(image) = self.images.get().map(|images| Arc::clone(&images.borrow())) else { return Vec::new() };
+        let key_of = |id| Some(RecordAccess::of(image.broker(id)?)?.public_key);
+        let mut tolerated = self.tolerated.lock();
+        tolerated.retain(|id, key| key_of(*id) == Some(key.as_str()));
+        tolerated.keys().copied().collect()
     }
 
     /// Advertised host names that the certificates lack, one line each.
@@ -244,15 +320,44 @@ impl Security {
     pub fn gate(&self, name: &str, acceptor: Acceptor) -> Option<Gate> {
         let node = self.node_listeners.iter().find(|listener| listener.name == name)?;
         let listener = Arc::clone(self.listener(name)?);
+        let records = self.record_gate(name, acceptor.clone());
+        let acceptor = if self.config.is_too_weak_for_records(name, node.security_protocol) {
+            acceptor.refusing_records(self.refuses_records.subscribe())
+        } else {
+            acceptor
+        };
         let is_unauthenticated = !self.config.authenticates(name, node.security_protocol);
         // If clients need no certificates, every peer is anonymous, so the gate admits none.
         if listener.is_plaintext() || (is_unauthenticated && node.is_controller_listener) {
-            return Some(Gate::open(acceptor, listener));
+            return Some(Gate::open(acceptor, listener).with_records(records));
         }
-        let own = self.credentials.iter().find(|credentials| credentials.listener() == name);
         let listed = self.config.node_principals().into_iter().collect();
-        let nodes = Nodes::new(listed, own.and_then(Credentials::login).cloned(), self.scram_users());
-        Some(Gate::new(acceptor, listener, nodes.with_hosts(self.node_hosts())))
+        let nodes = Nodes::new(listed, self.login(name), self.scram_users());
+        Some(Gate::new(acceptor, listener, nodes.with_hosts(self.node_hosts())).with_records(records))
+    }
+
+    /// The gate for other brokers' records on a listener's port. `None` if the peer listener itself serves records.
+    #[must_use]
+    pub fn record_gate(&self, name: &str, acceptor: Acceptor) -> Option<Arc<RecordGate>> {
+        let inter_broker = &self.config.inter_broker_listener;
+        if self.config.record_protocol().is_none() || (name != inter_broker && name != self.config.peer.name) {
+            return None;
+        }
+        let listener = self.listener(inter_broker)?;
+        // Records keep the encryption that only the peer listener has.
+        let tls = listener.tls().or(self.listener(&self.config.peer.name)?.tls());
+        let protection = SecuredListener::new(inter_broker.clone(), tls.cloned(), listener.sasl().cloned());
+        let logins = Nodes::new(BTreeSet::new(), self.login(inter_broker), self.scram_users());
+        Some(Arc::new(RecordGate::new(acceptor, protection, logins, self.keys()?, Arc::clone(&self.tolerated))))
+    }
+
+    fn keys(&self) -> Option<Keys> {
+        Some(Keys { own: self.key.clone()?, images: self.images.get()?.clone() })
+    }
+
+    /// How this node logs in to that listener of other nodes.
+    fn login(&self, listener: &str) -> Option<sasl::ClientConfig> {
+        self.credentials.iter().find(|credentials| credentials.listener() == listener)?.login().cloned()
     }
 
     fn node_hosts(&self) -> FindHosts {

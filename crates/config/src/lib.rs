@@ -8,6 +8,7 @@
 mod fallbacks;
 mod legacy;
 mod listeners;
+mod protection;
 mod quorum;
 mod read;
 mod reader;

@@ -159,8 +159,13 @@ pub(super) fn check_node_listeners(reader: &mut Reader, config: &BrokerConfig) {
             continue;
         };
         let client_auth = format!("{LISTENER_PREFIX}{}.ssl.client.auth=required", name.to_ascii_lowercase());
+        let abilities = if config.is_too_weak_for_records(name, *security_protocol) {
+            "delete topics, join as a broker"
+        } else {
+            "read and write all records"
+        };
         let open = format!(
-            "anyone who can connect to {} can act as a node: read and write all records, and change users and ACLs",
+            "anyone who can connect to {} can act as a node: {abilities}, and change users and ACLs",
             bind.bind_address()
         );
         match security_protocol {

@@ -50,8 +50,9 @@ pub const REMOTE_STORAGE_VERSION: Feature = Feature { name: "remote.storage.vers
 /// Level 2 adds contexts, aliases, compatibility groups and the config of message indexes.
 pub const SCHEMA_VERSION: Feature = Feature { name: "schema.version", min_level: 0, max_level: 2 };
 
-/// Level 1 enables ACLs, SCRAM credentials and client quotas in the metadata log.
-pub const SECURITY_VERSION: Feature = Feature { name: "security.version", min_level: 0, max_level: 1 };
+/// Level 1 enables ACLs, SCRAM credentials and client quotas in the metadata log. From level 2 on, no broker gets
+/// records without the inter-broker listener's protection ([`crate::record_access`]).
+pub const SECURITY_VERSION: Feature = Feature { name: "security.version", min_level: 0, max_level: 2 };
 
 /// Level 1 stores the changes of a share partition in place of its whole state. It is apart from `share.version`, whose
 /// levels are Kafka's.

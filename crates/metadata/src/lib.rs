@@ -22,6 +22,7 @@ pub mod quorum;
 pub mod quotas;
 mod random;
 mod record;
+pub mod record_access;
 pub mod recovery;
 pub mod remote;
 pub mod scram;

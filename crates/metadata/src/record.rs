@@ -107,7 +107,7 @@ pub struct BrokerRegistration {
 pub struct Endpoint {
     pub host: String,
     pub port: u16,
-    /// Kafka's `SecurityProtocol` name, such as `PLAINTEXT`.
+    /// Kafka's `SecurityProtocol` name, such as `PLAINTEXT`. In a registration's `listeners`, read [`Self::protocol`].
     pub security_protocol: String,
 }
 

@@ -19,9 +19,9 @@ impl LateBroker {
     }
 
     pub fn registry_handler(self: Arc<Self>) -> registry::Handler {
-        Arc::new(move |connection, peer| {
+        Arc::new(move |connection, peer, closing| {
             if let Ok(broker) = self.get() {
-                schemas::serve_peer(broker, connection, peer);
+                schemas::serve_peer(broker, connection, peer, closing);
             }
         })
     }

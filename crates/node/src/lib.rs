@@ -186,7 +186,7 @@ impl Node {
         let data_plane = Arc::new(server::serve(Plane::Data, routes));
         let acceptor = Acceptor::new(quorum.control_plane(), Some(data_plane))
             .with_registry(Arc::clone(&late_broker).registry_handler());
-        security.follow_users(quorum.images());
+        security.follow_metadata(quorum.images());
         let listeners = Listeners::bind(&config, security, acceptor).await?;
         let directories = tokio::select! {
             biased;
@@ -228,7 +228,8 @@ impl Node {
             replicas.set(Arc::clone(&manager));
             let warnings = stuck_replicas::log_warnings(node.quorum.images(), node.node_id, Arc::downgrade(&manager));
             let warnings = task::spawn(warnings);
-            let lifecycle = Lifecycle::start(&config, &controller, &manager, incarnation_id);
+            let record_access = node.listeners.security.record_access();
+            let lifecycle = Lifecycle::start(&config, &controller, &manager, incarnation_id, record_access);
             let broker = Broker::new(config, controller, Arc::clone(&manager));
             late_broker.set(&broker);
             broker.reporter.get_or_init(|| reporter.clone());

@@ -169,7 +169,7 @@ async fn take_part(directories: Directories, goal: Goal, output: Output) -> anyh
     }
     let security = Arc::new(Security::load(&config)?);
     security.install();
-    security.follow_users(watch::channel(Arc::new(metadata.image.clone())).1);
+    security.follow_metadata(watch::channel(Arc::new(metadata.image.clone())).1);
     let advice = if is_final { "" } else { goal.advice(&directories) };
     let participant =
         Arc::new(Participant::new(directories, Arc::clone(&metadata), goal, output, Arc::clone(&security)));

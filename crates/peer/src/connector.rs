@@ -16,12 +16,12 @@ use tonic::transport::Channel;
 use tower::Service;
 use vltava_host::net;
 use vltava_metadata::Endpoint;
-use vltava_types::Backoff;
+use vltava_types::{Backoff, BrokerId};
 
 use crate::client::FIRST_CALL_TIMEOUT;
 use crate::transport::{DATA_PREAMBLE, Transport};
 use crate::watchdog::{PING_TIMEOUT, Watched};
-use crate::{CONNECTION_WINDOW_BYTES, MAX_FRAME_BYTES, Plane, STREAM_WINDOW_BYTES, security};
+use crate::{CONNECTION_WINDOW_BYTES, MAX_FRAME_BYTES, Plane, STREAM_WINDOW_BYTES, records, security};
 
 /// The pause after the first failed attempt to connect; it doubles with each further one up to [`max_backoff`].
 const MIN_BACKOFF: Duration = Duration::from_millis(10);
@@ -43,6 +43,8 @@ const WRONG_NODE_BACKOFF: Duration = Duration::from_millis(250);
 pub(crate) struct Connector {
     pub endpoint: Arc<Endpoint>,
     plane: Plane,
+    /// The broker whose registration decides how to connect, because the connections may carry records.
+    broker_id: Option<BrokerId>,
     keep_alive_timeout: Duration,
     state: Arc<Mutex<State>>,
 }
@@ -60,7 +62,12 @@ struct State {
 impl Connector {
     pub fn new(endpoint: &Endpoint, plane: Plane) -> Self {
         let keep_alive_timeout = if plane == Plane::Data { PING_TIMEOUT } else { KEEP_ALIVE_TIMEOUT };
-        Self { endpoint: Arc::new(endpoint.clone()), plane, keep_alive_timeout, state: Arc::default() }
+        Self { endpoint: Arc::new(endpoint.clone()), plane, broker_id: None, keep_alive_timeout, state: Arc::default() }
+    }
+
+    /// For the data plane of a broker whose peer listener is at `endpoint`.
+    pub fn for_records(endpoint: &Endpoint, broker_id: BrokerId) -> Self {
+        Self { broker_id: Some(broker_id), ..Self::new(endpoint, Plane::Data) }
     }
 
     /// For requests of about `bytes`. A connection stays open while the peer answers pings, each of which waits behind
@@ -105,7 +112,10 @@ impl Connector {
     }
 
     async fn open(&self) -> io::Result<Transport> {
-        let mut stream = security::connect(&self.endpoint, self.plane).await?;
+        let mut stream = match self.broker_id {
+            Some(broker_id) => records::dialer::connect(broker_id, &self.endpoint).await?,
+            None => security::connect(&self.endpoint, self.plane).await?,
+        };
         if self.plane == Plane::Data {
             stream.write_all(DATA_PREAMBLE).await?;
         }

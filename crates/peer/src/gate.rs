@@ -4,6 +4,7 @@
 //! principal on that listener, or a listed one. The check needs no metadata, which a new node does not have yet.
 //! A certificate without a subject has no principal of its own, nor has one that a SPIFFE id identifies; see `unnamed`.
 
+mod records;
 mod unnamed;
 
 use std::collections::BTreeSet;
@@ -28,6 +29,7 @@ use crate::security::Throttle;
 use crate::server::{Acceptor, plane_of, read_first_bytes};
 use crate::transport::Transport;
 use crate::{callback, registry};
+pub use records::RecordGate;
 use unnamed::NodeNames;
 
 /// A node that has not logged in after this is disconnected.
@@ -56,6 +58,7 @@ pub struct Gate {
     /// On a secured listener, a slot for each connection that is not known yet to be a client's or a node's.
     pending: Option<Arc<Mutex<Slots>>>,
     pacer: Option<Arc<Pacer>>,
+    records: Option<Arc<RecordGate>>,
 }
 
 /// The principals that count as nodes on one listener.
@@ -81,8 +84,14 @@ impl Gate {
     /// Admits every peer: for PLAINTEXT, and for TLS without client certificates on a port that only nodes use.
     #[must_use]
     pub fn open(acceptor: Acceptor, listener: Arc<SecuredListener>) -> Self {
-        let slots = || Arc::new(Mutex::new(Slots::new((fs::max_open_files() / 16).clamp(2, MAX_PENDING_CONNECTIONS))));
-        Self { acceptor, pending: (!listener.is_plaintext()).then(slots), listener, nodes: None, pacer: None }
+        let pending = (!listener.is_plaintext()).then(|| Arc::new(pending_slots()));
+        Self { acceptor, pending, listener, nodes: None, pacer: None, records: None }
+    }
+
+    /// Offers each connection to `records` first.
+    #[must_use]
+    pub fn with_records(self, records: Option<Arc<RecordGate>>) -> Self {
+        Self { records, ..self }
     }
 
     /// Makes the TLS handshakes of clients wait for `pacer`.
@@ -98,6 +107,11 @@ impl Gate {
         stream: TcpStream,
         from: SocketAddr,
     ) -> io::Result<Option<(Transport, Principal, Vec<u8>)>> {
+        let other = match &self.records {
+            Some(records) => records.offer(stream, from).await?,
+            None => Some(stream),
+        };
+        let Some(stream) = other else { return Ok(None) };
         let Some(pending) = &self.pending else { return self.identify(stream, from, None).await };
         let slot = pending.lock().await.take().await;
         let identified = slot.unless_evicted(Box::pin(self.identify(stream, from, Some(&slot)))).await;
@@ -130,9 +144,7 @@ impl Gate {
         match plane_of(&first_bytes) {
             Some(plane) => self.acceptor.hand_over(plane, connection)?,
             None if first_bytes == callback::PREAMBLE => callback::keep(connection).await?,
-            None if first_bytes == registry::PREAMBLE => {
-                self.acceptor.registry.as_ref().ok_or(io::ErrorKind::Unsupported)?(connection, from);
-            }
+            None if first_bytes == registry::PREAMBLE => self.acceptor.hand_to_registry(connection, from)?,
             None => return Err(io::Error::other("the peer named no plane")),
         }
         Ok(None)
@@ -296,9 +308,9 @@ impl Nodes {
         }
         match (listener.sasl(), listener.tls()) {
             (Some(sasl), _) => {
-                let own =
-                    self.own_sasl_principal.get_or_try_init(|| async { self.log_in_to_self(sasl).await.ok_or(()) });
-                own.await == Ok(principal)
+                let find = |mechanism, user: &str| self.scram_credential(mechanism, user);
+                let log_in = || async { self.log_in_to_self(sasl, &find).await.ok_or(()) };
+                self.own_sasl_principal.get_or_try_init(log_in).await == Ok(principal)
             }
             (None, Some(tls)) => tls.principal_of(&tls.subject()).is_ok_and(|own| own == *principal),
             (None, None) => false,
@@ -338,13 +350,16 @@ impl Nodes {
     }
 
     /// The principal that this node's own credentials yield. For a token, only a login reveals it.
-    async fn log_in_to_self(&self, sasl: &ServerConfig) -> Option<Principal> {
+    async fn log_in_to_self(
+        &self,
+        sasl: &ServerConfig,
+        find: &(dyn Fn(ScramMechanism, &str) -> Option<ScramCredential> + Sync),
+    ) -> Option<Principal> {
         let own = self.own_login.as_ref()?;
         let (mut client, mut message) = own.begin().await.ok()?;
         let mut server = sasl.begin(own.mechanism())?;
-        let find = |mechanism, user: &str| self.scram_credential(mechanism, user);
         loop {
-            match server.step(&message, ScramUsers { find: &find, decoy_seed: &self.decoy_seed }).await.ok()? {
+            match server.step(&message, ScramUsers { find, decoy_seed: &self.decoy_seed }).await.ok()? {
                 Step::Continue(challenge) => message = client.step(&challenge).ok()??,
                 Step::Done { login, .. } => return Some(login.principal),
             }
@@ -361,14 +376,17 @@ impl Nodes {
     }
 }
 
+fn pending_slots() -> Mutex<Slots> {
+    Mutex::new(Slots::new((fs::max_open_files() / 16).clamp(2, MAX_PENDING_CONNECTIONS)))
+}
+
 fn not_a_node(peer: &Names, reason: &str) -> String {
     let names = Vec::from_iter(peer.alternatives.iter().take(MAX_SHOWN_NAMES));
     format!("the certificate with the names {names:?} is not a node, and {reason}")
 }
 
 fn certificate_names(connection: &Transport) -> Option<Names> {
-    let Transport::Tls(stream) = connection else { return None };
-    let leaf = stream.get_ref().1.peer_certificates()?.first()?;
+    let leaf = connection.peer_certificates().first()?;
     Some(Names::of(leaf).unwrap_or_default())
 }
 

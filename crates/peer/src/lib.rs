@@ -3,13 +3,13 @@
 //! This crate is the only user of tonic and prost. It only transports messages. The quorum and the broker implement the
 //! handlers.
 //!
-//! All traffic between two nodes goes to one port, on two planes. A *control* connection (Raft, controller calls) is
+//! Two nodes talk on two planes, usually at one port. A *control* connection (Raft, controller calls) is
 //! plain HTTP/2. A *data* connection (replica streams) sends [`server::DATA_PREAMBLE`] before its HTTP/2 preface, so
 //! that the acceptor can hand it to a server on another runtime. Replication at full speed therefore never delays a
 //! vote.
 //!
 //! Connections are secured beneath HTTP/2, so no service can be reached without that check: [`gate`] admits them, and
-//! [`security`] opens them.
+//! [`security`] opens them. Where that port protects less than the inter-broker listener, see [`records`].
 
 pub mod backup;
 pub mod callback;
@@ -35,6 +35,7 @@ pub mod promises;
 pub mod raft;
 #[doc(hidden)]
 pub mod readers;
+pub mod records;
 pub mod registry;
 pub mod replica;
 pub mod reports;

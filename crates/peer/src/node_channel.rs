@@ -118,7 +118,11 @@ struct Target {
 impl NodeChannel {
     #[must_use]
     pub fn new(to: &impl Destination, plane: Plane) -> Self {
-        Self::with_connector(Connector::new(to.endpoint(), plane), to.node_id())
+        let connector = match (plane, to.node_id()) {
+            (Plane::Data, Some(broker_id)) => Connector::for_records(to.endpoint(), broker_id),
+            _ => Connector::new(to.endpoint(), plane),
+        };
+        Self::with_connector(connector, to.node_id())
     }
 
     pub(crate) fn with_connector(connector: Connector, node_id: Option<BrokerId>) -> Self {

@@ -8,20 +8,22 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use tokio::io::AsyncWriteExt as _;
-use vltava_metadata::Endpoint;
+use tokio::sync::watch;
+use vltava_metadata::BrokerRegistration;
 
-use crate::security;
+use crate::records;
 use crate::transport::Transport;
 
 /// As the length of a Kafka frame it would be 1.4 GB.
 pub(crate) const PREAMBLE: &[u8; 8] = b"VLTAVA-K";
 
-/// Takes an admitted connection, whose next bytes are a Kafka request, and its peer's address.
-pub type Handler = Arc<dyn Fn(Transport, SocketAddr) + Send + Sync>;
+/// Takes an admitted connection, whose next bytes are a Kafka request, and its peer's address. It must close the
+/// connection when the flag, if there is one, becomes true.
+pub type Handler = Arc<dyn Fn(Transport, SocketAddr, Option<watch::Receiver<bool>>) + Send + Sync>;
 
 /// Opens a connection that is ready for Kafka requests.
-pub async fn connect(endpoint: &Endpoint) -> io::Result<Transport> {
-    let mut connection = security::dial(endpoint).await?;
+pub async fn connect(broker: &BrokerRegistration) -> io::Result<Transport> {
+    let mut connection = records::dialer::connect(broker.broker_id, &broker.peer).await?;
     connection.write_all(PREAMBLE).await?;
     connection.flush().await?;
     Ok(connection)

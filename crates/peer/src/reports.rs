@@ -9,11 +9,13 @@ use tonic::{Request, Response, Status};
 use vltava_host::task;
 
 use crate::client::{Destination, NodeChannel, unary};
+use crate::connector::Connector;
 use crate::features::if_implemented;
 use crate::server::Routes;
 use crate::{CallError, MAX_MESSAGE_BYTES, Plane};
 
 use messages::reports_client::ReportsClient;
+pub(crate) use messages::reports_server::SERVICE_NAME;
 use messages::reports_server::{Reports, ReportsServer};
 use messages::{ReadEventsRequest, ReadRequest, ReadResponse};
 
@@ -98,8 +100,10 @@ pub async fn recall(
     Ok(response.map(|response| response.json))
 }
 
+/// Reports hold no records, and are needed from nodes that are not registered. They therefore stay on the peer listener.
 fn client(to: &impl Destination) -> ReportsClient<NodeChannel> {
-    ReportsClient::new(NodeChannel::new(to, Plane::Data)).max_decoding_message_size(MAX_MESSAGE_BYTES)
+    let channel = NodeChannel::with_connector(Connector::new(to.endpoint(), Plane::Data), to.node_id());
+    ReportsClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
 }
 
 struct Service(Arc<dyn ReportsHandler>);

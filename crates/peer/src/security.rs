@@ -23,7 +23,7 @@ use crate::transport::{CONNECT_TIMEOUT, Socket, Transport};
 use crate::{Plane, callback};
 
 /// Bounds TLS and the login together. Calls wait behind an attempt, so a silent peer must not hold it for long.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The backoff after a rejected login, because an immediate retry would be rejected too.
 const REFUSAL_BACKOFF: Duration = Duration::from_millis(500);
@@ -73,7 +73,7 @@ impl Credentials {
         }
     }
 
-    /// The client's side of [`handshake`].
+    /// Runs TLS and the login.
     async fn introduce(&self, host: &str, stream: TcpStream) -> io::Result<Transport> {
         let mut connection = match &self.tls {
             None => Transport::Plain(stream),
@@ -86,27 +86,33 @@ impl Credentials {
                 )?,
             ),
         };
-        let mechanism = self.login.as_ref().map_or("", |login| login.mechanism().name());
         connection.write_all(handshake::PREAMBLE).await?;
-        Message::Hello(mechanism.to_owned()).write(&mut connection).await?;
-        if let Some(login) = &self.login {
-            let (mut exchange, first) = login.begin().await.map_err(refused)?;
-            let mut next = Some(first);
-            // The exchange must run to its end: the last step of SCRAM authenticates the server.
-            while let Some(token) = next {
-                Message::Token(token).write(&mut connection).await?;
-                next = match Message::read(&mut connection).await? {
-                    Message::Token(reply) => exchange.step(&reply).map_err(refused)?,
-                    Message::Refused(reason) => return Err(refused(reason)),
-                    Message::Hello(_) | Message::Accepted => return Err(refused("the listener does not use SASL")),
-                };
-            }
+        log_in(&mut connection, self.login.as_ref()).await?;
+        Ok(connection)
+    }
+}
+
+/// The client's side of [`handshake`], after its preamble.
+pub(crate) async fn log_in(connection: &mut Transport, login: Option<&sasl::ClientConfig>) -> io::Result<()> {
+    let mechanism = login.map_or("", |login| login.mechanism().name());
+    Message::Hello(mechanism.to_owned()).write(connection).await?;
+    if let Some(login) = login {
+        let (mut exchange, first) = login.begin().await.map_err(refused)?;
+        let mut next = Some(first);
+        // The exchange must run to its end: the last step of SCRAM authenticates the server.
+        while let Some(token) = next {
+            Message::Token(token).write(connection).await?;
+            next = match Message::read(connection).await? {
+                Message::Token(reply) => exchange.step(&reply).map_err(refused)?,
+                Message::Refused(reason) => return Err(refused(reason)),
+                Message::Hello(_) | Message::Accepted => return Err(refused("the listener does not use SASL")),
+            };
         }
-        match Message::read(&mut connection).await? {
-            Message::Accepted => Ok(connection),
-            Message::Refused(reason) => Err(refused(reason)),
-            Message::Hello(_) | Message::Token(_) => Err(refused("the peer sent an unexpected handshake message")),
-        }
+    }
+    match Message::read(connection).await? {
+        Message::Accepted => Ok(()),
+        Message::Refused(reason) => Err(refused(reason)),
+        Message::Hello(_) | Message::Token(_) => Err(refused("the peer sent an unexpected handshake message")),
     }
 }
 
@@ -148,7 +154,13 @@ pub(crate) async fn dial(endpoint: &Endpoint) -> io::Result<Transport> {
         return Ok(Transport::Plain(open_socket(endpoint).await?));
     }
     let dialer = DIALER.read().clone().ok_or_else(|| no_credentials(endpoint))?;
-    let outcome = Box::pin(dialer.dial(endpoint)).await;
+    report(endpoint, Box::pin(dialer.dial(endpoint)).await).await
+}
+
+/// Records the outcome of a handshake for [`refusals`]. Logs a refusal, and delays the next attempt.
+pub(crate) async fn report(endpoint: &Endpoint, outcome: io::Result<Transport>) -> io::Result<Transport> {
+    let dialer = DIALER.read().clone();
+    let Some(dialer) = dialer else { return outcome };
     dialer.record(endpoint, outcome.as_ref().err());
     if let Err(error) = &outcome
         && error.kind() == io::ErrorKind::PermissionDenied
@@ -194,7 +206,7 @@ impl Dialer {
     fn record(&self, endpoint: &Endpoint, error: Option<&io::Error>) {
         let address = (endpoint.host.clone(), endpoint.port);
         // A node without credentials for this protocol is called back instead.
-        let has_tried = self.credentials.iter().any(|it| it.protocol().name() == endpoint.security_protocol);
+        let has_tried = self.credentials.iter().any(|it| it.protocol() == endpoint.protocol());
         let mut refusals = self.refusals.lock();
         refusals.retain(|known, refusal| *known != address && refusal.at.elapsed() < REFUSAL_LIFETIME);
         if let Some(error) = error.filter(|error| has_tried && error.kind() == io::ErrorKind::PermissionDenied) {
@@ -236,13 +248,13 @@ fn is_plaintext(endpoint: &Endpoint) -> bool {
     endpoint.security_protocol == SecurityProtocol::Plaintext.name()
 }
 
-async fn open_socket(endpoint: &Endpoint) -> io::Result<TcpStream> {
+pub(crate) async fn open_socket(endpoint: &Endpoint) -> io::Result<TcpStream> {
     let stream = net::connect_to_node(&endpoint.host, endpoint.port, CONNECT_TIMEOUT).await?;
     stream.set_nodelay(true)?;
     Ok(stream)
 }
 
-fn refused(reason: impl ToString) -> io::Error {
+pub(crate) fn refused(reason: impl ToString) -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, reason.to_string())
 }
 

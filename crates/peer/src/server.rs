@@ -6,13 +6,14 @@
 
 use std::convert::Infallible;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use futures::stream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::runtime::Handle;
@@ -32,13 +33,13 @@ use crate::raft::messages::raft_server;
 pub use crate::transport::DATA_PREAMBLE;
 use crate::transport::{DetachedTransport, Transport};
 use crate::watchdog::{PING_TIMEOUT, Watched};
-use crate::{CONNECTION_WINDOW_BYTES, MAX_FRAME_BYTES, Plane, STREAM_WINDOW_BYTES, registry};
+use crate::{CONNECTION_WINDOW_BYTES, MAX_FRAME_BYTES, Plane, STREAM_WINDOW_BYTES, registry, reports};
 
 /// How every HTTP/2 connection begins (RFC 9113, section 3.4). As the length of a Kafka frame it would be 1.3 GB.
 const HTTP2_PREFACE: &[u8; 8] = b"PRI * HT";
 
 /// A connection that stays silent for this long is not from another node.
-const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A silent connection gets a ping after the interval, and is closed after the timeout on top.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
@@ -89,7 +90,12 @@ impl Routes {
     }
 
     fn dispatch(&mut self, request: http::Request<Body>) -> <Self as Service<http::Request<Body>>>::Future {
+        let is_restricted = request.extensions().get() == Some(&Scope::Reports);
         match self.services.iter_mut().find(|(service, _)| *service == service_name(&request)) {
+            Some((name, _)) if is_restricted && *name != reports::SERVICE_NAME => {
+                let reason = "this listener protects less than the inter-broker listener, and serves no records";
+                Box::pin(async move { Ok(tonic::Status::unavailable(reason).into_http()) })
+            }
             Some((_, service)) => Box::pin(service.call(request)),
             None => Box::pin(async { Ok(tonic::Status::unimplemented("no such service here").into_http()) }),
         }
@@ -131,7 +137,7 @@ impl Service<http::Request<Body>> for Routes {
 /// A running server of one plane. Dropping it stops taking connections and closes those it has.
 pub struct PlaneServer {
     /// One for each thread that serves the plane. They take connections in turn.
-    connections: Vec<mpsc::Sender<DetachedTransport>>,
+    connections: Vec<mpsc::Sender<Admitted>>,
     accepted: AtomicUsize,
     stop: watch::Sender<bool>,
 }
@@ -158,7 +164,9 @@ pub fn serve(plane: Plane, routes: Routes) -> PlaneServer {
 pub struct Acceptor {
     control: Option<Arc<PlaneServer>>,
     data: Option<Arc<PlaneServer>>,
-    pub(crate) registry: Option<registry::Handler>,
+    registry: Option<registry::Handler>,
+    /// On a listener that is too weak for records: whether it refuses them at present.
+    refuses_records: Option<watch::Receiver<bool>>,
 }
 
 /// The outcome of offering a connection.
@@ -173,13 +181,19 @@ impl Acceptor {
     /// An acceptor for these servers; connections to a plane without one are closed.
     #[must_use]
     pub fn new(control: Option<Arc<PlaneServer>>, data: Option<Arc<PlaneServer>>) -> Self {
-        Self { control, data, registry: None }
+        Self { control, data, registry: None, refuses_records: None }
     }
 
     /// Also takes the connections of other brokers' schema registries that a [`Gate`] admits.
     #[must_use]
     pub fn with_registry(self, handler: registry::Handler) -> Self {
         Self { registry: Some(handler), ..self }
+    }
+
+    /// While the flag is true, closes the registry's connections and serves only reports on the data plane.
+    #[must_use]
+    pub fn refusing_records(self, flag: watch::Receiver<bool>) -> Self {
+        Self { refuses_records: Some(flag), ..self }
     }
 
     /// Reads a connection's first bytes and takes it if another node opened it. Waits for those bytes, so call this
@@ -206,11 +220,23 @@ impl Acceptor {
             Plane::Data => &self.data,
         };
         let server = server.as_ref().ok_or_else(|| io::Error::other(format!("no {plane:?} server here")))?;
-        let connection = connection.detach()?;
+        let refuses_records = match plane {
+            Plane::Control => None,
+            Plane::Data => self.refuses_records.clone(),
+        };
+        let connection = Admitted { transport: connection.detach()?, refuses_records };
         let thread = server.accepted.fetch_add(1, Ordering::Relaxed) % server.connections.len();
         server.connections[thread]
             .try_send(connection)
             .map_err(|_| io::Error::other("too many connections are waiting"))
+    }
+
+    pub(crate) fn hand_to_registry(&self, connection: Transport, from: SocketAddr) -> io::Result<()> {
+        if self.refuses_records.as_ref().is_some_and(|flag| *flag.borrow()) {
+            return Err(io::Error::other("this listener serves no records"));
+        }
+        self.registry.as_ref().ok_or(io::ErrorKind::Unsupported)?(connection, from, self.refuses_records.clone());
+        Ok(())
     }
 
     pub(crate) fn route(&self, stream: TcpStream, first_bytes: [u8; 8]) -> io::Result<Offered> {
@@ -250,12 +276,7 @@ pub async fn accept_peers(listener: TcpListener, acceptor: Acceptor) {
     Gate::open(acceptor, Arc::default()).accept_nodes(listener).await;
 }
 
-async fn run(
-    plane: Plane,
-    routes: Routes,
-    incoming: mpsc::Receiver<DetachedTransport>,
-    stopped: watch::Receiver<bool>,
-) {
+async fn run(plane: Plane, routes: Routes, incoming: mpsc::Receiver<Admitted>, stopped: watch::Receiver<bool>) {
     let connection_stopped = stopped.clone();
     let incoming = stream::unfold(incoming, move |mut incoming| {
         let stopped = connection_stopped.clone();
@@ -292,8 +313,22 @@ impl Drop for PlaneServer {
     }
 }
 
-/// An accepted connection whose first bytes have been read, and which ends when its server stops.
+/// A connection on its way to a server.
+struct Admitted {
+    transport: DetachedTransport,
+    refuses_records: Option<watch::Receiver<bool>>,
+}
+
+/// The services of its plane that a connection reaches.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    All,
+    Reports,
+}
+
+/// An accepted connection whose first bytes have been read. It ends when its server stops, or its scope would change.
 struct Connection {
+    scope: Scope,
     stream: Watched<Transport>,
     /// Bytes to hand out before those of the socket.
     preface: &'static [u8],
@@ -301,24 +336,34 @@ struct Connection {
 }
 
 impl Connection {
-    fn new(plane: Plane, connection: DetachedTransport, mut stopped: watch::Receiver<bool>) -> io::Result<Self> {
+    fn new(plane: Plane, admitted: Admitted, mut stopped: watch::Receiver<bool>) -> io::Result<Self> {
         let preface: &'static [u8] = match plane {
             Plane::Control => HTTP2_PREFACE,
             Plane::Data => &[],
         };
+        let Admitted { transport, mut refuses_records } = admitted;
+        let is_restricted = refuses_records.as_mut().is_some_and(|flag| *flag.borrow_and_update());
+        let scope = if is_restricted { Scope::Reports } else { Scope::All };
         let stopped = Box::pin(async move {
-            // An error means that the server is gone.
-            let _ = stopped.wait_for(|stopped| *stopped).await;
+            let scope_changed = OptionFuture::from(refuses_records.as_mut().map(watch::Receiver::changed));
+            // An error means that the node is gone.
+            tokio::select! {
+                biased;
+                _ = stopped.wait_for(|stopped| *stopped) => {}
+                Some(_) = scope_changed => {}
+            }
         });
-        let stream = Watched::new(connection.attach()?, plane, KEEP_ALIVE_INTERVAL + KEEP_ALIVE_TIMEOUT);
-        Ok(Self { stream, preface, stopped })
+        let stream = Watched::new(transport.attach()?, plane, KEEP_ALIVE_INTERVAL + KEEP_ALIVE_TIMEOUT);
+        Ok(Self { scope, stream, preface, stopped })
     }
 }
 
 impl Connected for Connection {
-    type ConnectInfo = ();
+    type ConnectInfo = Scope;
 
-    fn connect_info(&self) {}
+    fn connect_info(&self) -> Scope {
+        self.scope
+    }
 }
 
 impl AsyncRead for Connection {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsStream;
+use tokio_rustls::rustls::pki_types::CertificateDer;
 use vltava_host::net::buffers::SocketBuffers;
 use vltava_host::net::{self, Detached, TcpStream};
 
@@ -65,6 +66,23 @@ impl Transport {
 
     pub(crate) fn peer_address(&self) -> Option<IpAddr> {
         net::peer_address(self.socket()?).ok()
+    }
+
+    /// The chain that the peer has presented. Empty without TLS.
+    pub(crate) fn peer_certificates(&self) -> &[CertificateDer<'static>] {
+        let Self::Tls(tls) = self else { return &[] };
+        tls.get_ref().1.peer_certificates().unwrap_or_default()
+    }
+
+    /// A value that only the two ends of one TLS connection share (RFC 9266). Zeros without TLS.
+    pub(crate) fn channel_binding(&self) -> io::Result<[u8; 32]> {
+        const LABEL: &[u8] = b"EXPORTER-Channel-Binding";
+        let Self::Tls(tls) = self else { return Ok([0; 32]) };
+        let exported = match &**tls {
+            TlsStream::Client(client) => client.get_ref().1.export_keying_material([0; 32], LABEL, None),
+            TlsStream::Server(server) => server.get_ref().1.export_keying_material([0; 32], LABEL, None),
+        };
+        exported.map_err(io::Error::other)
     }
 
     fn socket(&self) -> Option<&TcpStream> {

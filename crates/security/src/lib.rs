@@ -3,10 +3,12 @@
 pub mod http_client;
 #[doc(hidden)]
 pub mod http_server;
+mod node_key;
 mod principal;
 pub mod sasl;
 pub mod tls;
 
+pub use node_key::NodeKey;
 pub use principal::Principal;
 pub use vltava_types::SecurityProtocol;
 

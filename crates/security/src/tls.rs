@@ -8,6 +8,7 @@
 
 mod acceptor;
 mod authority;
+mod between_brokers;
 mod certificate;
 mod connector;
 mod error;

@@ -150,6 +150,14 @@ fn announce(config: &BrokerConfig) {
     }
     let sharing = if config.peer_shares_client_port() { ", the same port as clients" } else { "" };
     info!("other nodes reach this one at {} (listener {}{sharing})", config.peer.advertised, config.peer.name);
+    if let Some(protocol) = config.record_protocol() {
+        let listener = &config.inter_broker_listener;
+        let protocol = protocol.name();
+        info!(
+            "records between brokers use listener {listener} ({protocol}), because {} protects less",
+            config.peer.name
+        );
+    }
     let voters: Vec<String> = config.quorum.voters.iter().map(|(id, address)| format!("{id}@{address}")).collect();
     let servers: Vec<String> = config.quorum.bootstrap_servers.iter().map(ToString::to_string).collect();
     if uses_discovery(config) {

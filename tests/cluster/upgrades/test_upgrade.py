@@ -97,7 +97,7 @@ def test_data_of_the_second_release_is_whole_and_gains_a_formation_id(upgraded):
     (broker,) = upgraded.brokers
     assert_whole(upgraded)
     pending = ("balancer.version, controller.version, mirror.version, remote.storage.version, schema.version, "
-               "share.state.version, share.version, storage.version, streams.version")
+               "security.version, share.state.version, share.version, storage.version, streams.version")
     assert f"the upgrade is not finalized ({pending})" in broker.log_text()
     assert formation_id(broker) is None
     command(broker, "features", "upgrade")

@@ -18,7 +18,7 @@ use tracing::{debug, error, info, warn};
 use vltava_host::net::{Detached, TcpListener};
 use vltava_host::task::{self, JoinHandle};
 use vltava_host::{data_threads, fs};
-use vltava_peer::gate::Gate;
+use vltava_peer::gate::{Gate, RecordGate};
 use vltava_peer::listener::SecuredListener;
 use vltava_peer::pacer::Pacer;
 use vltava_peer::server::Acceptor;
@@ -63,6 +63,8 @@ struct ListenerSecurity {
     listener: Arc<SecuredListener>,
     /// Set if other nodes share the listener with clients.
     gate: Option<Gate>,
+    /// Set if other brokers use the listener for records.
+    records: Option<Arc<RecordGate>>,
 }
 
 /// What the accept loops share.
@@ -163,7 +165,8 @@ impl Server {
             let secured = server.security.listener(&listener.name).expect("every listener was loaded");
             let gate = peers.clone().and_then(|peers| server.security.gate(&listener.name, peers));
             let gate = gate.map(|gate| gate.paced(Arc::clone(&shared.handshakes)));
-            let listener_security = ListenerSecurity { listener: Arc::clone(secured), gate };
+            let records = peers.clone().and_then(|peers| server.security.record_gate(&listener.name, peers));
+            let listener_security = ListenerSecurity { listener: Arc::clone(secured), gate, records };
             for socket in bind(listener).await? {
                 let address = socket.local_addr()?;
                 info!(listener = listener.name, %address, "listening");
@@ -333,6 +336,11 @@ async fn receive(
             (offered, slot)
         }
         None => {
+            let of_client = match &listener_security.records {
+                Some(records) => records.offer(stream, info.peer).await?,
+                None => Some(stream),
+            };
+            let Some(stream) = of_client else { return Ok(None) };
             let Some(slot) = shared.admit(info).await else { return Ok(None) };
             let (transport, principal) =
                 listener_security.listener.accept_paced(stream, info.peer, Some(&shared.handshakes), || ()).await?;

@@ -117,23 +117,28 @@ pub async fn connect(
 ) -> Result<impl AsyncRead + AsyncWrite + Send + Sync + Unpin + use<>, String> {
     if leader == broker.node_id {
         let (client, server) = tokio::io::duplex(PIPE_BYTES);
-        serve(Arc::clone(broker), Stream::Pipe(server), ([127, 0, 0, 1], 0).into());
+        serve(Arc::clone(broker), Stream::Pipe(server), ([127, 0, 0, 1], 0).into(), None);
         return Ok(Stream::Pipe(client));
     }
     let image = broker.image();
     let registration = image.broker(leader).ok_or_else(|| format!("broker {leader} is not registered"))?;
-    let connected = vltava_peer::registry::connect(&registration.peer).await;
+    let connected = vltava_peer::registry::connect(registration).await;
     connected.map(Stream::Socket).map_err(|error| format!("cannot connect to broker {leader}: {error}"))
 }
 
-/// Serves the registry of another broker, which the gate has admitted as a node.
-pub fn serve_peer(broker: Arc<Broker>, connection: Transport, peer: SocketAddr) {
+/// Serves the registry of another broker, which the gate has admitted as a node, until `closing` becomes true.
+pub fn serve_peer(
+    broker: Arc<Broker>,
+    connection: Transport,
+    peer: SocketAddr,
+    closing: Option<watch::Receiver<bool>>,
+) {
     if broker.security.get().is_some() {
-        serve(broker, Stream::Socket(connection), peer);
+        serve(broker, Stream::Socket(connection), peer, closing);
     }
 }
 
-fn serve(broker: Arc<Broker>, transport: Stream, peer: SocketAddr) {
+fn serve(broker: Arc<Broker>, transport: Stream, peer: SocketAddr, closing: Option<watch::Receiver<bool>>) {
     let info = ConnectionInfo { peer, listener: LISTENER.to_owned() };
     let principal = Principal::user("vltava-schema-registry");
     let accepted = Accepted { transport, first_bytes: BytesMut::new(), principal, sasl: None, slot: None };
@@ -141,6 +146,6 @@ fn serve(broker: Arc<Broker>, transport: Stream, peer: SocketAddr) {
         // The registry closes the connection when this broker stops leading.
         let (_never, stopping) = watch::channel(false);
         // With a queue of its own, the registry waits for no client.
-        connection::serve(broker, info, accepted, Turns::new().join(), stopping).await;
+        connection::serve(broker, info, accepted, Turns::new().join(), closing.unwrap_or(stopping)).await;
     });
 }

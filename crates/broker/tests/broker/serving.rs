@@ -763,7 +763,7 @@ async fn api_versions_in_every_version() {
     assert_eq!(stories[2], stories[0]);
     let features = "\nbalancer.version is 2\ncontroller.version is 5\n\
          eligible.leader.replicas.version is 1\ngroup.version is 1\n\
-         mirror.version is 2\nremote.storage.version is 2\nschema.version is 2\nsecurity.version is 1\n\
+         mirror.version is 2\nremote.storage.version is 2\nschema.version is 2\nsecurity.version is 2\n\
          share.state.version is 1\nshare.version is 2\n\
          storage.version is 2\nstreams.version is 1\ntransaction.version is 2\nmetadata.version is 30";
     assert_eq!(stories[3], stories[0].clone() + features);

@@ -43,7 +43,7 @@ fn open_node_listeners_of_a_secured_cluster_are_reported() {
         expect![[r#"
         peer C
         C PLAINTEXT Some(2)
-        warning: traffic between nodes is not secured: listener C is PLAINTEXT, so anyone who can connect to a:2 can act as a node: read and write all records, and change users and ACLs. Make it SASL_SSL, or SSL with client certificates"#]],
+        warning: traffic between nodes is not secured: listener C is PLAINTEXT, so anyone who can connect to a:2 can act as a node: delete topics, join as a broker, and change users and ACLs. Make it SASL_SSL, or SSL with client certificates"#]],
     );
     let over_tls = format!("{cluster}\nlistener.security.protocol.map=SASL_SSL:SASL_SSL,C:SSL");
     check(
@@ -51,7 +51,7 @@ fn open_node_listeners_of_a_secured_cluster_are_reported() {
         expect![[r#"
         peer C
         C SSL Some(2)
-        warning: traffic between nodes is not authenticated: listener C asks for no client certificate, so anyone who can connect to a:2 can act as a node: read and write all records, and change users and ACLs. Set listener.name.c.ssl.client.auth=required"#]],
+        warning: traffic between nodes is not authenticated: listener C asks for no client certificate, so anyone who can connect to a:2 can act as a node: delete topics, join as a broker, and change users and ACLs. Set listener.name.c.ssl.client.auth=required"#]],
     );
     check(
         &format!("{over_tls}\nlistener.name.C.ssl.client.auth=required"),
@@ -120,4 +120,38 @@ fn the_list_of_nodes_replaces_the_super_users() {
     let principals = |properties| read(properties).unwrap().config.node_principals();
     assert_eq!(principals("super.users=User:CN=a,O=b; User:c;"), ["User:CN=a,O=b", "User:c"]);
     assert_eq!(principals("super.users=User:admin\nvltava.node.principals=User:n"), ["User:n"]);
+}
+
+/// A row for each inter-broker listener, and a column for each controller listener. `-` means that the latter serves records.
+#[test]
+fn records_leave_a_controller_listener_that_protects_less() {
+    const KINDS: [&str; 5] = ["PLAINTEXT", "SSL", "SSL required", "SASL_PLAINTEXT", "SASL_SSL"];
+    let cell = |inter_broker: &'static str, controller: &'static str| {
+        let split = |kind: &'static str| kind.split_once(' ').unwrap_or((kind, "none"));
+        let (broker_protocol, broker_auth) = split(inter_broker);
+        let (controller_protocol, controller_auth) = split(controller);
+        let properties = format!(
+            "listeners=B://a:1,C://a:2
+             controller.listener.names=C
+             listener.security.protocol.map=B:{broker_protocol},C:{controller_protocol}
+             listener.name.b.ssl.client.auth={broker_auth}
+             listener.name.c.ssl.client.auth={controller_auth}"
+        );
+        let config = read(&properties).unwrap().config;
+        let protocol = config.record_protocol();
+        assert_eq!(config.is_too_weak_for_records("C", config.peer.security_protocol), protocol.is_some());
+        protocol.map_or("-", |protocol| protocol.name())
+    };
+    let line = |first: &str, cells: [&str; 5]| {
+        format!("{first:16}{}", cells.map(|cell| format!("{cell:16}")).concat().trim_end())
+    };
+    let rows = KINDS.map(|inter_broker| line(inter_broker, KINDS.map(|controller| cell(inter_broker, controller))));
+    expect![[r#"
+        between brokers PLAINTEXT       SSL             SSL required    SASL_PLAINTEXT  SASL_SSL
+        PLAINTEXT       -               -               -               -               -
+        SSL             SSL             -               -               SSL             -
+        SSL required    SSL             SSL             -               SSL             -
+        SASL_PLAINTEXT  SASL_PLAINTEXT  SASL_SSL        -               -               -
+        SASL_SSL        SASL_SSL        SASL_SSL        -               SASL_SSL        -"#]]
+    .assert_eq(&format!("{}\n{}", line("between brokers", KINDS), rows.join("\n")));
 }

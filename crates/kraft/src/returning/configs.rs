@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use vltava_metadata::configs::{broker_config, group_config, topic_config, topic_configs};
 use vltava_metadata::{ClusterImage, ConfigImage, ConfigResource, Endpoint};
-use vltava_types::HostPort;
+use vltava_types::{HostPort, SecurityProtocol};
 
 use super::accepted::{Translator, UNCLEAN_ELECTION, is_true};
 use super::{Findings, Release};
@@ -104,7 +104,7 @@ fn command_for_unclean(image: &ClusterImage, entity: &str) -> String {
 
 /// For Kafka's tools.
 pub(super) fn connection_options(image: &ClusterImage) -> String {
-    let is_secured = |endpoint: &Endpoint| endpoint.security_protocol != "PLAINTEXT";
+    let is_secured = |endpoint: &Endpoint| endpoint.protocol() != SecurityProtocol::Plaintext;
     let endpoints = image.brokers.values().flat_map(|broker| broker.listeners.values());
     let endpoint = endpoints.min_by_key(|endpoint| is_secured(endpoint));
     let server = endpoint.map_or_else(|| "HOST:PORT".to_owned(), |it| HostPort::join(&it.host, it.port));

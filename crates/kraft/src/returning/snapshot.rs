@@ -9,8 +9,7 @@ use vltava_metadata::quotas::{EntityName, IpQuota, QuotaEntity};
 use vltava_metadata::{BrokerRegistration, ClusterImage, features};
 use vltava_protocol::batch::{BatchBuilder, ControlKind};
 use vltava_types::{
-    BrokerEpoch, BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionEpoch, SecurityProtocol, TimestampMs,
-    TopicPartition, Uuid,
+    BrokerEpoch, BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionEpoch, TimestampMs, TopicPartition, Uuid,
 };
 
 use super::Release;
@@ -130,7 +129,7 @@ fn registration(broker: &BrokerRegistration, levels: &[(&str, i16)]) -> Writer {
     let mut record = Writer::of(0, 3).i32(broker.broker_id.0).i8(0).uuid(broker.incarnation_id.0);
     record = record.i64(broker.broker_epoch.0).length(broker.listeners.len());
     for (name, endpoint) in &broker.listeners {
-        let protocol = SecurityProtocol::from_name(&endpoint.security_protocol).unwrap_or_default();
+        let protocol = endpoint.protocol();
         record = record.text(name).text(&endpoint.host).i16(endpoint.port.cast_signed()).i16(protocol as i16).no_tags();
     }
     record = record.length(levels.len());

@@ -28,7 +28,7 @@ const HTTPS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Accepts TLS connections. Clones share their certificates.
 #[derive(Clone)]
 pub struct Acceptor {
-    config: Arc<Reloading<ServerConfig>>,
+    pub(super) config: Arc<Reloading<ServerConfig>>,
     client_auth: ClientAuth,
     rules: Arc<MappingRules>,
 }

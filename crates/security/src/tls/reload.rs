@@ -71,6 +71,10 @@ impl<C: Send + Sync + 'static> Reloading<C> {
         }))
     }
 
+    pub const fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
     pub fn current(&self) -> Arc<Loaded<C>> {
         self.current.load_full()
     }
