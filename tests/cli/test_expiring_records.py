@@ -50,7 +50,7 @@ def test_a_group_is_overtaken_by_age(cluster):
     assert missed == 0 and 80 * HOUR < seconds <= 81 * HOUR
     assert findings(cluster, "invoicing") == []
 
-    shell.run(f"configs set topic invoicing retention.ms={20 * HOUR * 1000}")
+    shell.run(f"configs set topic invoicing retention.ms={20 * HOUR * 1000} --allow-destructive")
     assert wait_for("a note", lambda: findings(cluster, "invoicing")) == [
         "note: groups without consumers are about to lose unread records to retention: invoicing"]
     consumer.subscribe(["invoicing"])
@@ -58,7 +58,7 @@ def test_a_group_is_overtaken_by_age(cluster):
     assert findings(cluster, "invoicing") == [
         "warning: group invoicing is about to lose unread records to retention: invoicing-0"]
 
-    shell.run("configs set topic invoicing retention.ms=1000")
+    shell.run("configs set topic invoicing retention.ms=1000 --allow-destructive")
     wait_for("the loss", lambda: outlook(cluster, "invoicing") == (90, None), 90)
     assert findings(cluster, "invoicing")[0].startswith("warning: group invoicing has missed 90 records")
     consumer.close()
@@ -71,7 +71,7 @@ def test_a_loss_is_shown_after_the_next_commit(cluster):
     consumer = behind(cluster, "resumed", 19, 10)
     consumer.subscribe(["resumed"])
     wait_for("the assignment", lambda: consumer.poll(0.1) or consumer.assignment())
-    shell.run("configs set topic resumed retention.ms=1000")
+    shell.run("configs set topic resumed retention.ms=1000 --allow-destructive")
     wait_for("the event", lambda: "missed 90 records of resumed" in shell.run("groups describe resumed").stderr, 90)
     consumer.commit(offsets=[TopicPartition("resumed", 0, 100)], asynchronous=False)
     consumer.close()
@@ -109,5 +109,5 @@ def test_records_in_the_object_store_are_not_missed_but_expire(tmp_path):
         missed, seconds = outlook(cluster, "tiered")
         assert missed == 0 and 80 * HOUR < seconds <= 81 * HOUR
         assert findings(cluster, "tiered") == []
-        shell.run(f"configs set topic tiered retention.ms={20 * HOUR * 1000}")
+        shell.run(f"configs set topic tiered retention.ms={20 * HOUR * 1000} --allow-destructive")
         assert "about to lose" in wait_for("a note", lambda: findings(cluster, "tiered"))[0]

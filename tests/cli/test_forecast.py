@@ -85,7 +85,11 @@ def test_a_retention_without_its_unit_is_announced_with_what_it_deletes(own, she
 
     # A script that runs on a terminal is not asked anything.
     keyboard, terminal = os.openpty()
-    said = run_vltava(*"configs set topic typo retention.ms=30".split(), *shell.options, stdin=terminal).stderr
+    slip = ("configs", "set", "topic", "typo", "retention.ms=30", *shell.options)
+    refusal = run_vltava(*slip, stdin=terminal, code=1).stderr
+    assert "will lose all 10 records" in refusal and "--allow-destructive" in refusal and "to undo" not in refusal
+    assert "2592000000" in shell.run("configs describe topic typo").stdout
+    said = run_vltava(*slip, "--allow-destructive", stdin=terminal).stderr
     os.close(keyboard)
     os.close(terminal)
     assert said.splitlines()[0] == dry.stderr.splitlines()[0]
@@ -97,6 +101,50 @@ def test_a_retention_without_its_unit_is_announced_with_what_it_deletes(own, she
     assert records == 10
     undo(said)
     assert "2592000000" in shell.run("configs describe topic typo").stdout
+
+
+def test_every_way_to_a_shorter_retention_is_refused(own, shell):
+    old = [{"key": "k", "value": "x", "timestamp": int(time.time() * 1000) - 30 * DAY_MS}]
+    create_topic(own, "table", cleanup_policy="compact")
+    create_topic(own, "forever", retention_ms="-1")
+    create_topic(own, "inherits")
+    for topic, records in [("table", old), ("forever", old), ("inherits", [{"value": "x"}])]:
+        produce(own, topic, records)
+    for line in ("unset topic table cleanup.policy", "unset topic forever retention.ms",
+                 "set topic inherits cleanup.policy=compact", "set topic inherits retention.bytes=0",
+                 "set broker default log.retention.ms=168", "set broker 1 log.retention.ms=168"):
+        assert "needs --allow-destructive" in shell.run(f"configs {line} --dry-run").stderr, line
+        assert "deletes records, which needs --allow-destructive" in shell.run(f"configs {line}", 1).stderr, line
+    invalid = shell.run("configs set topic inherits retention.ms=30 frob=1", 1).stderr
+    assert "frob" in invalid and "--allow-destructive" not in invalid
+    shell.run("configs set topic inherits retention.ms=1d retention.bytes=1GB")
+    assert [starts(own, topic) for topic in ("table", "forever", "inherits")] == [[0]] * 3
+
+
+def test_a_first_acl_that_locks_out_a_writer_is_refused(make_cluster, tmp_path):
+    cluster = make_cluster(1, authorizer_class_name="org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+                           allow_everyone_if_no_acl_found="true")
+    shell = Shell(cluster.bootstrap, "--timeout", "40")
+    create_topic(cluster, "orders")
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "client.id": "shop"})
+    wait_for("a write", lambda: not write(producer, "orders"))
+    (tmp_path / "f.yaml").write_text("acls: [{principal: alice, operations: read, topic: orders}]")
+    for line in ("acls allow alice read --topic orders", f"apply -f {tmp_path}/f.yaml --yes",
+                 "configs set broker default max.connections.per.ip=1"):
+        said = shell.run(line, 1).stderr
+        assert '"shop"' in said and "locks out a client, which needs --allow-destructive" in said, said
+    assert shell.rows("acls list") == []
+
+    # The caller is no super user, so it cannot know that it sees all topics.
+    said = shell.run("configs set broker default log.retention.ms=1d", 1).stderr
+    assert "ACLs may hide topics" in said and "--allow-destructive" in said
+    shell.run("configs set broker default log.retention.ms=30d")
+
+    # A user who may not read the topic's retention can still write.
+    shell.run("acls allow ANONYMOUS write --topic blind")
+    shell.run("acls allow ANONYMOUS create --topic blind")
+    shell.run("topics create blind")
+    run_vltava("produce", "blind", "--input", "json", *shell.options, input='{"value": "x", "timestamp": 1}')
 
 
 def test_an_odd_retention_is_announced_before_there_are_records(shell, tmp_path):
@@ -149,7 +197,7 @@ def test_a_shorter_retention_counts_only_the_old_records(own, shell):
     assert "warning" not in shell.run("configs set topic aged retention.ms=6d").stderr
     for days in (4, 1):
         [before] = starts(own, "aged")
-        said = shell.run(f"configs set topic aged retention.ms={days}d").stderr
+        said = shell.run(f"configs set topic aged retention.ms={days}d --allow-destructive").stderr
         lost, total = numbers(r"up to (\d+) of (\d+) records", said)
         assert before + total == 9
         wait_for("retention", lambda end=before + lost: starts(own, "aged") == [end])
@@ -228,6 +276,15 @@ def test_a_reset_of_a_stream_application_has_no_undo_that_loses_its_state(own, s
     assert "is that its application.id?" in said and "there is nothing to reset" in said
 
 
+def test_a_reset_of_a_queue_calls_it_a_queue(own, shell):
+    create_topic(own, "tasks")
+    produce(own, "tasks", [{"value": "x"}] * 3)
+    shell.run("queues create chores --topic tasks")
+    said = shell.run("queues reset chores --to latest --execute").stderr
+    assert "queue chores will skip 3" in said and "group" not in said
+    undo(said)
+
+
 def test_a_reset_of_a_group_with_members_says_so_and_has_no_undo(own, shell):
     create_topic(own, "busy")
     produce(own, "busy", [{"value": "x"}])
@@ -277,6 +334,7 @@ def test_the_writes_that_stop_are_named(make_cluster):
     cluster = make_cluster(3, **REPLICATED)
     shell = Shell(cluster.brokers[0].address, "--timeout", "40")
     create_topic(cluster, "orders")
+    assert "from 3 to 2, which needs --allow-destructive" in shell.run("reassign move orders 0 -r 1,2", 1).stderr
     producer = Producer({"bootstrap.servers": cluster.brokers[0].address, "client.id": "shop", "retries": 0})
     assert "warning" not in shell.run("configs set topic orders min.insync.replicas=3 --dry-run").stderr
     cluster.brokers[2].stop()
@@ -284,7 +342,8 @@ def test_the_writes_that_stop_are_named(make_cluster):
     wait_for("a write", lambda: not write(producer, "orders", b"x" * 2000))
     for config, effect, error in [("min.insync.replicas=3", "acks=all in 1 partition", "NOT_ENOUGH_REPLICAS"),
                                   ("max.message.bytes=10", "more than 10 B", "MSG_SIZE_TOO_LARGE")]:
-        said = shell.run(f"configs set topic orders {config}").stderr
+        shell.run(f"configs set topic orders {config}", 1)
+        said = shell.run(f"configs set topic orders {config} --allow-destructive").stderr
         assert effect in said and 'written by client "shop"' in said
         wait_for(error, lambda error=error: write(producer, "orders", b"x" * 2000) == error)
         undo(said)
@@ -302,7 +361,9 @@ def test_the_clients_that_an_acl_locks_out_are_named(make_cluster, tmp_path):
     producer = Producer(settings | {"client.id": "shop"})
     wait_for("a write", lambda: not write(producer, "orders"))
     assert "warning" not in admin.run("acls deny bob write --topic orders").stderr
-    for line in ("acls deny * write --topic orders", "acls deny alice describe --topic orders",
+    assert "locks out a client" in admin.run("acls deny * write --topic orders", 1).stderr
+    for line in ("acls deny * write --topic orders --allow-destructive",
+                 "acls deny alice describe --topic orders --allow-destructive",
                  "acls delete --principal alice --operation write"):
         said = admin.run(line).stderr
         assert 'client "shop" (alice at 127.0.0.1) will no longer write to topic orders' in said
@@ -347,7 +408,9 @@ def test_the_clients_that_an_acl_locks_out_are_named(make_cluster, tmp_path):
     wait_for("the right", lambda: alice.run("acls list", None).returncode == 0)
     said = alice.run(f"apply -f {tmp_path}/f.yaml --yes --allow-destructive", 1).stderr
     assert "you (User:alice) will no longer change ACLs" in said and "nothing was changed" in said
-    assert "an administrator who is not locked out" in alice.run("acls deny alice alter --cluster").stderr
+    lockout = "acls deny alice alter --cluster"
+    assert "you (User:alice) will no longer change ACLs" in alice.run(lockout, 1).stderr
+    assert "an administrator who is not locked out" in alice.run(f"{lockout} --allow-destructive").stderr
 
 
 @pytest.mark.long
@@ -386,7 +449,7 @@ def test_a_silent_broker_delays_a_change_but_does_not_block_it(make_cluster):
     silent = next(broker for broker in cluster.brokers[1:] if broker.node_id != leader)
     silent.pause()
     try:
-        said = shell.run("configs set topic orders retention.ms=30").stderr
+        said = shell.run("configs set topic orders retention.ms=30 --allow-destructive").stderr
     finally:
         silent.resume()
     assert "topic orders will lose" in said and said.endswith("set retention.ms of orders\n")

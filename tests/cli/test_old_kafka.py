@@ -32,7 +32,7 @@ WORKING = [
     ("kafka-groups --list", r"billing +Classic"),
     ("groups delete billing", ""),
     ("topics grow orders --partitions 2", ""),
-    ("configs set topic orders retention.ms=3600000", ""),
+    ("configs set topic orders retention.ms=3600000 --allow-destructive", ""),
     ("kafka-configs --describe --topic orders", "retention.ms=3600000"),
     ("kafka-topics --describe --topic orders", "PartitionCount: 2"),
     ("topics list --sizes", "orders"),

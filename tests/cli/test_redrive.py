@@ -157,7 +157,7 @@ def test_what_cannot_be_sent_is_named(address):
     assert redrive(queue, "--skip-failed") == {"skipped": 3}
     assert redrive(queue) == {}
 
-    queue.shell.run("configs set topic gone max.message.bytes=200")
+    queue.shell.run("configs set topic gone max.message.bytes=200 --allow-destructive")
     queue.produce([letter(queue, 4, "e"), letter(queue, 5, bytes(range(256))), letter(queue, 6, "g")], "dlq.gone")
     assert "add --skip 0:5" in queue.shell.run("queues redrive gone", 1).stderr
     warnings = queue.shell.run("queues redrive gone --dry-run --skip 0:5 --skip 0:99").stderr
@@ -186,7 +186,7 @@ def test_only_the_queues_topics_are_read_and_written(address):
 @pytest.mark.long
 def test_a_compacted_topic_gets_old_values_only_on_request(address):
     queue, other = Queue(address, "table").create(), Queue(address, "retries").create()
-    queue.shell.run("configs set topic table cleanup.policy=compact,delete")
+    queue.shell.run("configs set topic table cleanup.policy=compact,delete --allow-destructive")
     queue.produce([letter(queue, offset, "old") | {"key": "k"} for offset in range(2)], "dlq.table")
     for options, cause in [("--dry-run", "is compacted"), ("", "is compacted"), ("--to table", "is compacted"),
                            ("--to absent", "does not exist"), ("--to dlq.table", "belongs to the redrive")]:

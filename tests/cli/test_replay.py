@@ -86,11 +86,22 @@ def test_extreme_timestamps_are_kept_and_replaced_ones_are_reported(shell, new_t
     assert "replaced the timestamps" in replay(shell, stamped, '{"value": "x", "timestamp": 5}').stderr
 
 
-def test_records_that_retention_will_delete_are_reported(shell):
-    line = json.dumps({"key": "k", "value": "x", "timestamp": START})
-    for topic, policy in [("replay-expired", "delete"), ("replay-compacted", "compact")]:
-        shell.run(f"topics create {topic} -c cleanup.policy={policy}")
-        assert ("older than the topic's retention.ms" in replay(shell, topic, line).stderr) == (policy == "delete")
+def test_records_that_retention_would_delete_are_refused(shell, tmp_path):
+    lines = json_lines({"value": "new"}, {"value": "old", "timestamp": START})
+    for topic, config in [("replay-compacted", "cleanup.policy=compact"),
+                          ("replay-stamped", "message.timestamp.type=LogAppendTime")]:
+        shell.run(f"topics create {topic} -c {config}")
+        replay(shell, topic, lines)
+
+    shell.run("topics create replay-expired --partitions 1")
+    for topic in ("replay-expired", "replay-missing"):
+        error = replay_file(shell, topic, lines, tmp_path / "f", code=1).stderr
+        assert "line 2" in error and "--allow-destructive" in error and "nothing was written" in error, error
+    assert "--allow-destructive" in replay(shell, "replay-missing", json_lines({"timestamp": START}), code=1).stderr
+    assert "replay-missing" not in shell.run("topics list").stdout
+    assert "earlier lines are written" in replay(shell, "replay-expired", lines, code=1).stderr
+    replay(shell, "replay-expired --allow-destructive", lines)
+    assert [record["value"] for record in exported(shell, "replay-expired")] == ["new", "new", "old"]
 
 
 def test_a_wrong_line_is_named_and_those_before_it_are_written(shell, new_topic):

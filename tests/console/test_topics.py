@@ -7,7 +7,7 @@ import pytest
 from confluent_kafka.admin import AdminClient, ConfigResource
 from playwright.sync_api import expect
 
-from console.pages import click, commit, row, visit
+from console.pages import click, commit, request, row, visit
 from harness.processes import wait_for
 from harness.topics import create_topic, produce
 
@@ -85,10 +85,19 @@ def test_a_harmful_change_is_made_only_after_its_forecast(page, cluster, broker,
     form.get_by_label("Value").fill("30")
     click(form, "Save")
     expect(form).to_contain_text("vltava configs set topic slip retention.ms=2592000000")
+    click(form, "Cancel")
+
+    status, text = request(broker, "/api/topic/configs", {"name": "slip", "config": "retention.ms", "value": "30"})
+    assert status == 428 and "will lose all 5 records" in text and "allow_destructive" in text, text
+    page.route("**/api/forecast", lambda route: route.abort())
+    click(page, "Edit retention.ms")
+    form.get_by_label("Value").fill("30")
+    click(form, "Save")
+    expect(form).to_contain_text("topic slip will lose all 5")
+    expect(shown).to_have_count(1)
     click(form, "Save anyway")
     expect(shown).to_have_count(0)
 
-    page.route("**/api/forecast", lambda route: route.abort())
     click(page, "Delete topic")
     form.get_by_role("textbox").fill("slip")
     click(form, "Delete")

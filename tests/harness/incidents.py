@@ -181,7 +181,7 @@ def short_retention(site: Site) -> None:
     consumer.commit(offsets=[TopicPartition("orders", 0, 100)], asynchronous=False)
     consumer.close()
     site.run("acls allow bob all --topic orders")
-    site.run("configs set topic orders retention.ms=86400", "bob")
+    site.run("configs set topic orders retention.ms=86400 --allow-destructive", "bob")
 
 
 def deleted_topic(site: Site) -> None:

@@ -23,7 +23,7 @@ def test_serving_brokers_stay_in_the_service_without_a_quorum(cluster):
         chart.install("vltava", "away", {"replicas": 4})
         brokers.wait_ready(4)
         brokers.create_topic("orders", 1)
-        brokers.vltava("reassign", "move", "orders", "0", "--replicas=3,0", "--timeout=60")
+        brokers.vltava("reassign", "move", "orders", "0", "--replicas=3,0", "--allow-destructive", "--timeout=60")
         wait_for("the move", lambda: sorted(brokers.partitions("orders")[0]["replicas"]) == [0, 3])
         wait_for("four endpoints", lambda: len(pods_in_service(brokers)) == 4)
 

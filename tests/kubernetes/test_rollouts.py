@@ -115,7 +115,7 @@ def test_an_unready_voter_is_kept_while_another_is_down(cluster):
         brokers.wait_ready()
         brokers.create_topic("orders", 1)
         brokers.vltava("topics", "create", "pinned", "--partitions=1", "--config=min.insync.replicas=1", "--timeout=60")
-        brokers.vltava("reassign", "move", "pinned", "0", "--replicas=0,2", "--timeout=60")
+        brokers.vltava("reassign", "move", "pinned", "0", "--replicas=0,2", "--allow-destructive", "--timeout=60")
         wait_for("the move", lambda: sorted(brokers.partitions("pinned")[0]["isr"]) == [0, 2])
 
         # vltava-2 returns to a partition whose last in-sync replica is on vltava-0.

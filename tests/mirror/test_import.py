@@ -180,7 +180,7 @@ def test_a_cluster_is_taken_over_and_given_back(new_kafka, take_over, release, e
     for value in [b"a", b"b"]:
         produce(vltava, "table", [{"key": key, "value": value} for key in [b"once 1", b"again"]])
     wait_for("compaction", lambda: (b"once 1", b"1") not in [it[1:] for it in values(vltava, "table")], TIMEOUT, 0.5)
-    run(vltava, "configs set topic orders retention.ms=1")
+    run(vltava, "configs set topic orders retention.ms=1 --allow-destructive")
     wait_for("retention", lambda: not values(vltava, "orders"), TIMEOUT, 0.5)
     assert "is running on" in import_kafka(vltava.brokers[0], "--revert", 1)
     vltava.stop()
@@ -574,9 +574,9 @@ def test_gaps_of_a_topic_that_is_no_longer_compacted_are_the_operators_choice(ne
     # Each segment ends with a record that the next one overwrites.
     pairs = [[{"key": b"%d" % step, "value": b"x" * 700_000}, {"key": b"again", "value": b"y"}] for step in range(4)]
     produce(kafka, "table", [record for pair in pairs for record in pair], batch_num_messages=1)
-    run(kafka, "configs set topic table cleanup.policy=compact")
+    run(kafka, "configs set topic table cleanup.policy=compact --allow-destructive")
     wait_for("compaction", lambda: len(values(kafka, "table")) <= 6, TIMEOUT, 0.5)
-    run(kafka, "configs set topic table cleanup.policy=delete")
+    run(kafka, "configs set topic table cleanup.policy=delete --allow-destructive")
     before = values(kafka, "table")
     kafka.stop()
     # As on a replica that has copied the log since.
@@ -637,7 +637,7 @@ def test_a_segment_that_is_lost_from_a_cleaned_log_is_told_from_compaction(new_k
     produce(kafka, "table", [record for pair in pairs for record in pair], batch_num_messages=1)
     intact, damaged = (node.data / "table-0" for node in reversed(kafka.brokers))
     uncleaned = shutil.copytree(intact, kafka.brokers[1].data.with_name("uncleaned"))
-    run(kafka, "configs set topic table cleanup.policy=compact")
+    run(kafka, "configs set topic table cleanup.policy=compact --allow-destructive")
     checkpoint = kafka.brokers[0].data / "cleaner-offset-checkpoint"
     wait_for("compaction", lambda: "table 0 10" in checkpoint.read_text(), TIMEOUT, 0.5)
     before = values(kafka, "table")

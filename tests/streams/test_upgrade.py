@@ -15,7 +15,8 @@ def delete_the_local_store(upgraded):
 
 
 def empty_the_changelog(upgraded):
-    command(upgraded.broker, "configs", "set", "topic", CHANGELOG, "cleanup.policy=compact,delete")
+    command(upgraded.broker, "configs", "set", "topic", CHANGELOG, "cleanup.policy=compact,delete",
+            "--allow-destructive")
     admin = AdminClient(upgraded.client)
     [deletion] = admin.delete_records([TopicPartition(CHANGELOG, 0, OFFSET_END)]).values()
     assert deletion.result(30).low_watermark > 0

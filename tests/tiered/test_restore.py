@@ -229,6 +229,11 @@ def test_mistakes_are_named_and_change_nothing(start, files):
     }.items():
         assert message in restore(second, *arguments.split(), code=1)[1]
     assert "deletes its oldest records" in restore(second, "--dry-run", "--config", "retention.ms=60000")[1]
+    refusal = restore(second, "--config", "retention.ms=60000", code=1)[1]
+    assert "deletes its oldest records" in refusal and "--allow-destructive" in refusal
+    assert not second.topic(topic.name)
+    restore(second, "--config", "retention.ms=60000", "--allow-destructive")
+    vltava(second, "topics", "delete", topic.name)
     other = Topic(second)
     other.write(1)
     other.wait_uploaded()

@@ -420,7 +420,14 @@ def test_a_forecast_counts_the_points_that_a_shorter_grace_period_deletes(start,
     wait_for("the last point", lambda: time.time() * 1000 - points(files)[-1] > 5000)
     before = len(points(files))
     shorten = "configs set broker default vltava.remote.storage.deletion.grace.ms=7 --timeout 60"
-    [lost] = re.findall(r"the backup will lose (\d+) points", spawn(cluster, shorten).communicate()[1])
+    assert "deletes backups, which needs --allow-destructive" in spawn(cluster, shorten).communicate()[1]
+    file = "configs: {cluster: {vltava.backup.interval.ms: 1h, vltava.remote.storage.deletion.grace.ms: 7}}"
+    refusal = run_vltava("apply", "-f", "-", "--yes", "-b", cluster.bootstrap, input=file, code=1).stderr
+    assert "shortens vltava.remote.storage.deletion.grace.ms, which needs --allow-destructive" in refusal
+    vltava(cluster, "produce", "unsaved", "x")
+    assert "to undo" not in spawn(cluster, "topics delete unsaved --timeout 60").communicate()[1]
+    said = spawn(cluster, f"{shorten} --allow-destructive").communicate()[1]
+    [lost] = re.findall(r"the backup will lose (\d+) points", said)
     assert int(lost) == before - 1
     wait_for("the expiry", lambda: len(points(files)) == 1, 60)
 

@@ -66,7 +66,8 @@ def alter(cluster: Cluster, kind: str, name: str, **settings: object) -> None:
 
 
 def set_grace(cluster: Cluster, milliseconds: int) -> None:
-    vltava(cluster, "configs", "set", "broker", "default", f"vltava.remote.storage.deletion.grace.ms={milliseconds}")
+    vltava(cluster, "configs", "set", "broker", "default", f"vltava.remote.storage.deletion.grace.ms={milliseconds}",
+           "--allow-destructive")
 
 
 def set_aside(broker: Broker) -> bytes:

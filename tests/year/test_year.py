@@ -154,7 +154,7 @@ class Life:
         # Each step of the clock takes a point, and the notes add ten steps a week.
         assert WEEK - 1 <= len(points) <= 3 * WEEK + 10, points
         assert {point["state"] for point in points} == {"complete"}, points
-        vltava(self.cluster, "restore", "--topics", EVENTS, "--as", "rehearsal")
+        vltava(self.cluster, "restore", "--topics", EVENTS, "--as", "rehearsal", "--allow-destructive")
         restored = {record.offset(): record.value() for record in consume(self.cluster, "rehearsal")}
         assert restored.items() >= {record.offset(): record.value() for record in consume(self.cluster, EVENTS)}.items()
         self.applications.delete("rehearsal")

@@ -1,9 +1,10 @@
 //! The settings with which a broker decides on ACLs.
 
 use anyhow::{Context as _, ensure};
-use vltava_acl::Authorizer;
+use vltava_acl::{AclFilter, Authorizer};
 use vltava_client::admin::ConfigResourceType;
-use vltava_client::{Admin, ApiError};
+use vltava_client::{Admin, AdminError, ApiError};
+use vltava_types::ErrorCode;
 
 use crate::failures::cannot;
 
@@ -30,4 +31,14 @@ pub async fn read(admin: &mut Admin, broker: Option<i32>) -> anyhow::Result<Auth
         super_users: super_users.map(str::to_owned).collect(),
         allow_everyone_if_no_acl_found: value("allow.everyone.if.no.acl.found")?.trim().eq_ignore_ascii_case("true"),
     })
+}
+
+/// Whether the caller is known to see every topic. ACLs can hide topics from all but a super user.
+pub(crate) async fn shows_all_topics(admin: &mut Admin, caller: Option<&str>) -> bool {
+    let acls = admin.describe_acls(&AclFilter::default()).await;
+    if matches!(acls, Err(AdminError::Api(error)) if error.code == ErrorCode::SecurityDisabled) {
+        return true;
+    }
+    let authorizer = read(admin, None).await.unwrap_or_default();
+    caller.is_some_and(|caller| authorizer.super_users.contains(caller))
 }

@@ -1,4 +1,5 @@
-//! Says what changes will do to a cluster as it is now (ADR 35). The command line, `apply` and the console only show that.
+//! Says what changes will do to a cluster as it is now, and whether they are destructive (ADR 35). The command line,
+//! `apply` and the console show that, and refuse a destructive change unless the user has allowed it.
 //!
 //! [`gather`] asks the cluster for [`Facts`], and [`forecast`] is a pure function of the changes and those facts.
 //! A harmless change has no effects. A fact that is missing is a gap, and never an error.
@@ -7,6 +8,7 @@ mod access;
 mod connections;
 mod facts;
 mod gather;
+mod harm;
 mod levels;
 mod losses;
 mod quotas;
@@ -25,10 +27,13 @@ use vltava_security::sasl::ScramMechanism;
 
 use crate::events::printable;
 use crate::failures::some_of;
+use crate::progress::OffsetKind;
 use crate::reset;
 pub use facts::{Caller, Facts};
 pub use gather::gather;
+pub use harm::Harm;
 pub use levels::Levels;
+pub(crate) use levels::removal;
 pub use undo::Command;
 
 /// The most effects that are shown.
@@ -63,6 +68,7 @@ pub enum Change {
     },
     Reset {
         group: String,
+        kind: OffsetKind,
         plan: reset::Plan,
     },
     /// Also of a queue.
@@ -87,7 +93,7 @@ pub enum Change {
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Forecast {
-    /// Those that lock out the caller come first.
+    /// Those that lock out the caller come first, and then the other destructive ones.
     pub effects: Vec<Effect>,
     /// The commands that take back all the changes, as far as that is possible. None unless they take back a harmful one.
     pub undo: Vec<Command>,
@@ -95,7 +101,7 @@ pub struct Forecast {
     pub lasting: Vec<String>,
     /// What could not be found out.
     pub gaps: Vec<String>,
-    /// Not even the topics and configs are known, so a change without effects may still be harmful.
+    /// Some of the topics, configs or backups are unknown, so a change without effects may still be harmful.
     pub has_failed: bool,
 }
 
@@ -108,6 +114,8 @@ pub struct Effect {
     pub causes: Vec<usize>,
     /// The caller could not take the change back.
     pub locks_out_caller: bool,
+    /// What makes it destructive.
+    pub harm: Option<Harm>,
 }
 
 /// Gathers the facts, and returns the forecast.
@@ -128,7 +136,9 @@ pub fn forecast(changes: &[Change], facts: &Facts) -> Forecast {
     effects.extend(access::of_acls(changes, facts));
     effects.extend(access::of_credentials(changes, facts));
     effects.extend(quotas::effects(changes, facts));
-    effects.sort_by_key(|effect| !effect.locks_out_caller);
+    effects.extend(harm::of_unjudged(changes, facts, &effects));
+    harm::excuse_deletions(changes, &mut effects);
+    effects.sort_by_key(|effect| (!effect.locks_out_caller, effect.harm.is_none()));
     let harmful = BTreeSet::from_iter(effects.iter().flat_map(|effect| &effect.causes));
     let (mut undo, mut lasting) = (vec![], vec![]);
     let undoes_harm = harmful.into_iter().any(|index| !undo::commands(&changes[*index], facts).is_empty());
@@ -142,6 +152,12 @@ pub fn forecast(changes: &[Change], facts: &Facts) -> Forecast {
 }
 
 impl Forecast {
+    /// Why the changes must be refused, unless the user has allowed destructive ones.
+    #[must_use]
+    pub fn harm(&self) -> Option<Harm> {
+        self.effects.iter().find_map(|effect| effect.harm)
+    }
+
     /// The effects as they are shown.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
@@ -173,11 +189,15 @@ impl Effect {
     }
 
     fn new(causes: &[usize], text: String) -> Self {
-        Self { text: printable(&text), causes: causes.to_vec(), locks_out_caller: false }
+        Self { text: printable(&text), causes: causes.to_vec(), locks_out_caller: false, harm: None }
+    }
+
+    fn destructive(harm: Harm, causes: &[usize], text: String) -> Self {
+        Self { harm: Some(harm), ..Self::new(causes, text) }
     }
 
     fn lockout(causes: &[usize], text: String) -> Self {
-        Self { locks_out_caller: true, ..Self::new(causes, text) }
+        Self { locks_out_caller: true, ..Self::destructive(Harm::Lockout, causes, text) }
     }
 }
 

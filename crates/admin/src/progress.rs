@@ -82,6 +82,14 @@ impl Progress {
 }
 
 impl OffsetKind {
+    /// What messages call a group with such offsets.
+    pub(crate) const fn noun(self) -> &'static str {
+        match self {
+            Self::Committed => "group",
+            Self::Share => "queue",
+        }
+    }
+
     pub async fn read(self, admin: &mut Admin, group: &str) -> Result<Progress, AdminError> {
         match self {
             Self::Committed => admin.committed_offsets(group).await.map(Progress::Committed),

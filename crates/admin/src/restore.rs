@@ -7,14 +7,14 @@ mod scope;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use tokio::time::{Instant, sleep};
 use vltava_client::Admin;
 
 use crate::Monitor;
 use crate::inventory::{Kind, SCHEMAS_TOPIC};
 use crate::tiering::Failure;
-use crate::tiering::restore::{GroupsReport, Options, PartitionReport, Point, PointList, RestoreAdmin, State};
+use crate::tiering::restore::{GroupsReport, Options, PartitionReport, Plan, Point, PointList, RestoreAdmin, State};
 use schemas::Saved;
 use scope::Scope;
 
@@ -36,6 +36,8 @@ pub struct Request {
     pub leave_behind: BTreeSet<Kind>,
     /// Chooses deleted topics instead of the others.
     pub deleted: Option<Deleted>,
+    /// Restores a topic although its retention deletes some of the records at once.
+    pub allows_destructive: bool,
     pub options: Options,
 }
 
@@ -101,6 +103,9 @@ pub async fn run_with(
     let scope = Scope::choose(&mut admin, &request, extras.target, monitor).await?;
     let mut run = Run { admin, scope, options: request.options, monitor, restored: Restored::default() };
     run.restored.problems.extend(run.scope.refusal.take());
+    if !request.allows_destructive && !run.options.is_dry_run {
+        run.check_retention().await?;
+    }
     // The defaults decide what retention deletes of the restored topics.
     run.settings(Kind::ClusterConfigs).await?;
     let begun = run.begin_topics().await?;
@@ -190,27 +195,43 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Fails if retention would delete restored records at once. Changes nothing.
+    ///
+    /// A topic keeps the source's retention, so the cluster configs that are restored later make no difference.
+    async fn check_retention(&mut self) -> anyhow::Result<()> {
+        let mut losses = vec![];
+        for topic in &self.scope.topics {
+            let options = Options { is_dry_run: true, ..self.options.clone() };
+            match begin(&mut self.admin, &self.scope, topic, options).await {
+                Ok(plan) => {
+                    let expired = plan.warnings.iter().filter(|warning| warning.contains(Plan::EXPIRED));
+                    losses.extend(expired.map(|warning| format!("topic {topic}: {warning}")));
+                }
+                Err(failure) if failure.is_retriable => bail!("topic {topic}: {failure}\n{UNFINISHED}"),
+                // The restore itself reports it.
+                Err(_) => {}
+            }
+        }
+        ensure!(
+            losses.is_empty(),
+            "{}\nnothing was changed; to restore without those records, add --allow-destructive",
+            losses.join("\n")
+        );
+        Ok(())
+    }
+
     /// Returns the new names of the topics whose restores have begun.
     async fn begin_topics(&mut self) -> anyhow::Result<Vec<String>> {
-        let (Scope { source, point, topics, target, deleted, .. }, mut begun) = (&self.scope, vec![]);
-        for topic in topics {
-            let (options, saved) = (self.options.clone(), (source, self.scope.point_of(topic)));
-            let target = target.as_ref().filter(|_| topic != SCHEMAS_TOPIC).unwrap_or(topic);
-            let plan = match self.scope.is_in_backup(topic) {
-                _ if topic == SCHEMAS_TOPIC => self.admin.begin_from_backup((source, point), topic, options).await,
-                true if target == topic && deleted.is_empty() => {
-                    self.admin.begin_from_backup(saved, topic, options).await
-                }
-                true => self.admin.begin_as(saved, (topic, target), !deleted.is_empty(), options).await,
-                false => self.admin.begin(source, topic, options).await,
-            };
-            match plan {
+        let mut begun = vec![];
+        for topic in &self.scope.topics {
+            let target = self.scope.target_of(topic);
+            match begin(&mut self.admin, &self.scope, topic, self.options.clone()).await {
                 Ok(plan) => {
                     for warning in plan.warnings {
                         self.monitor.notice(format!("warning: topic {topic}: {warning}"))?;
                     }
                     self.restored.partitions.extend(plan.partitions);
-                    begun.push(target.clone());
+                    begun.push(target.to_owned());
                 }
                 Err(failure) if failure.is_retriable => bail!("topic {topic}: {failure}\n{UNFINISHED}"),
                 // No record may come back without its schema.
@@ -274,6 +295,18 @@ impl Run<'_> {
         }
         self.restored.problems.extend(report.problems.iter().map(|problem| format!("{kind}: {problem}")));
         Ok(())
+    }
+}
+
+async fn begin(admin: &mut RestoreAdmin, scope: &Scope, topic: &str, options: Options) -> Result<Plan, Failure> {
+    let Scope { source, point, deleted, .. } = scope;
+    let saved = (source, scope.point_of(topic));
+    let target = scope.target_of(topic);
+    match scope.is_in_backup(topic) {
+        _ if topic == SCHEMAS_TOPIC => admin.begin_from_backup((source, point), topic, options).await,
+        true if target == topic && deleted.is_empty() => admin.begin_from_backup(saved, topic, options).await,
+        true => admin.begin_as(saved, (topic, target), !deleted.is_empty(), options).await,
+        false => admin.begin(source, topic, options).await,
     }
 }
 

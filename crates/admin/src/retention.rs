@@ -62,7 +62,7 @@ impl Retention {
     }
 
     /// `value` returns a topic config's effective value.
-    pub(crate) fn read(value: impl Fn(&'static str) -> Option<String>) -> Self {
+    pub fn read(value: impl Fn(&'static str) -> Option<String>) -> Self {
         let policy = value("cleanup.policy").unwrap_or_default();
         let limit = |name| value(name)?.parse().ok().filter(|limit| *limit >= 0 && policy.contains("delete"));
         Self {

@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use vltava_client::admin::{ConfigChange, ConfigResourceType};
 use vltava_client::{Admin, AdminError, ApiError};
 use vltava_protocol::make;
+use vltava_protocol::messages::CreateTopicsRequest;
 use vltava_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use vltava_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use vltava_types::ErrorCode;
 
+use crate::apply::requests::{CREATE_TOPICS_VERSION, timeout_ms};
 use crate::schemas;
 
 /// `None` is the cluster's default.
@@ -29,6 +31,24 @@ pub async fn create(
         configs: configs.collect(),
     });
     admin.create_topic(topic).await
+}
+
+/// A topic's effective configs, or those that it would get if a write created it. `None` if they cannot be read, as without
+/// the permission.
+pub async fn configs(admin: &mut Admin, name: &str) -> Option<BTreeMap<String, String>> {
+    let described = admin.describe_configs(None, &[(ConfigResourceType::Topic, name.to_owned())]).await.ok()?.pop()?;
+    if described.error_code == 0 {
+        let configs = described.configs.into_iter();
+        return Some(configs.filter_map(|it| Some((it.name.to_string(), it.value?.to_string()))).collect());
+    }
+    if described.error_code != ErrorCode::UnknownTopicOrPartition.code() {
+        return None;
+    }
+    let topics = vec![make!(CreatableTopic { name: name.into(), num_partitions: -1, replication_factor: -1 })];
+    let request = make!(CreateTopicsRequest { topics, timeout_ms: timeout_ms(admin), validate_only: true });
+    let validated = admin.client().call_any(CREATE_TOPICS_VERSION, &request).await.ok()?.topics.pop()?;
+    let configs = validated.configs.filter(|configs| !configs.is_empty())?.into_iter();
+    Some(configs.filter_map(|it| Some((it.name.to_string(), it.value?.to_string()))).collect())
 }
 
 /// `count` is the new number of partitions.

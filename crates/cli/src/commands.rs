@@ -13,6 +13,7 @@ mod consume;
 mod doctor;
 mod drain;
 mod events;
+mod expiry;
 mod export;
 mod features;
 mod groups;
@@ -49,7 +50,7 @@ pub use vltava_admin::units::quantity;
 
 use crate::console::Console;
 use crate::install_links::{self, InstallLinks};
-use changing::Changing;
+use changing::{Changing, Guarded};
 pub use common::Common;
 use listing::Listing;
 

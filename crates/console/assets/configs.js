@@ -18,8 +18,8 @@ export function configsTab(view, { kind, load, target, resets, fields }) {
   };
   const request = (config, value, form) => ({ ...target(config, form), config: config.name, value });
   const change = (config, value, form) => ({ change: `${kind}_config`, ...request(config, value, form) });
-  const submit = async (config, value, form) => {
-    await post(`${kind}/configs`, request(config, value, form));
+  const submit = async (config, value, form, allowsDestructive) => {
+    await post(`${kind}/configs`, { ...request(config, value, form), allow_destructive: allowsDestructive });
     toast(value == null ? `Removed the override of ${config.name}.` : `Set ${config.name}.`);
     reload();
     // A broker may answer before it has applied the change.
@@ -36,7 +36,7 @@ export function configsTab(view, { kind, load, target, resets, fields }) {
         fields?.(config),
       ],
       change: (form) => change(config, form.value, form),
-      submit: (form) => submit(config, form.value, form),
+      submit: (form, allowsDestructive) => submit(config, form.value, form, allowsDestructive),
     });
   };
   const reset = (config) => forecastDialog({
@@ -44,7 +44,7 @@ export function configsTab(view, { kind, load, target, resets, fields }) {
     action: "Reset",
     content: h("p", resets[config.source]),
     change: () => change(config, null),
-    submit: () => submit(config, null),
+    submit: (_, allowsDestructive) => submit(config, null, undefined, allowsDestructive),
   });
   const list = live(view, 0, async () => {
     const all = (configs ??= (await load()).configs);

@@ -4,34 +4,44 @@ import { post } from "./api.js";
 import { h, render } from "./dom.js";
 import { dialog, notice } from "./widgets.js";
 
+/** The status with which the API refuses a destructive change. The last line of its message is for scripts. */
+const DESTRUCTIVE = 428;
+
 /**
  * A form that submits a harmless change at once. For a harmful one it shows the effects, and submits on the next click.
- * `change(values)` describes the change to the API.
+ * `change(values)` describes the change to the API. `submit(values, allowsDestructive)` makes it.
  */
 export function forecastDialog({ change, action, content, submit, ...rest }) {
   const shown = h("div.stack.outcome", { role: "status" });
-  let [isConfirming, edits] = [false, 0];
+  let [displayed, edits] = [null, 0];
   const form = dialog({
     ...rest,
     action,
     content: [content, shown],
     submit: async (values) => {
-      if (!isConfirming) {
-        const [asked, forecast] = [edits, await ask(change(values))];
+      const asked = edits;
+      if (!displayed) {
+        const forecast = await ask(change(values));
         if (asked !== edits || !form.isConnected) return false;
         if (forecast.effects.length > 0) {
           display(forecast);
           return false;
         }
       }
-      return submit(values);
+      try {
+        return await submit(values, displayed?.is_destructive ?? false);
+      } catch (error) {
+        if (error.status !== DESTRUCTIVE) throw error;
+        if (asked === edits) display({ effects: error.message.split("\n").slice(0, -1), undo: [], gaps: [], is_destructive: true });
+        return false;
+      }
     },
   });
   const confirm = form.querySelector("footer").lastChild;
   const display = (forecast) => {
-    isConfirming = Boolean(forecast);
-    confirm.textContent = isConfirming ? `${action} anyway` : action;
-    confirm.className = isConfirming ? "danger solid" : "primary";
+    displayed = forecast;
+    confirm.textContent = forecast ? `${action} anyway` : action;
+    confirm.className = forecast ? "danger solid" : "primary";
     render(shown, forecast && effects(forecast));
   };
   form.oninput = () => {
@@ -62,7 +72,7 @@ export function effects({ effects: lines, undo, gaps }) {
   ];
 }
 
-/** A forecast that fails blocks nothing. */
+/** If it fails, the route of the change still refuses a destructive one. */
 function ask(change) {
   return post("forecast", change).catch(() => ({ effects: [] }));
 }

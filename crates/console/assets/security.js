@@ -50,7 +50,7 @@ function addAcl(operations, submit) {
       h("div.columns", field("Permission", select({ name: "permission" }, ["ALLOW", "DENY"])), field("Operation", operation)),
     ],
     change: (acl) => ({ change: "add_acl", ...acl }),
-    submit,
+    submit: (acl, allowsDestructive) => submit({ ...acl, allow_destructive: allowsDestructive }),
   });
 }
 

@@ -62,6 +62,9 @@ pub struct Adopt {
     /// Set one setting of the producer by Kafka's name, such as max.request.size=8388608. May be repeated.
     #[arg(long = "set", value_name = "NAME=VALUE")]
     settings: Vec<String>,
+    /// Also append the records that are older than the topic's retention, which will delete them.
+    #[arg(long, requires = "topic")]
+    allow_destructive: bool,
     /// Serve a partition's directory in place from the broker's next start on, under the id that the broker has logged.
     #[arg(long, value_name = "ID", conflicts_with_all = ["topic", "partition", "from", "settings"])]
     topic_id: Option<Uuid>,
@@ -126,7 +129,7 @@ fn text(bytes: &Bytes) -> Value {
 }
 
 async fn adopt(arguments: &Adopt, console: &mut Console<'_>) -> Outcome {
-    let Adopt { item, topic, partition, from, settings, topic_id, common } = arguments;
+    let Adopt { item, topic, partition, from, settings, allow_destructive, topic_id, common } = arguments;
     let Some(topic) = topic else {
         let topic_id = TopicId(topic_id.expect("clap requires one of the two options"));
         request_adoption(item, topic_id).context("cannot adopt in place (--topic copies the records)")?;
@@ -142,10 +145,17 @@ async fn adopt(arguments: &Adopt, console: &mut Console<'_>) -> Outcome {
     };
     let own = log.parse().ok().map(|name: PartitionName| name.partition.value());
     let partition = partition.or(own).context("the directory's name has no partition; choose one with --partition")?;
+    let is_copied =
+        |stored: &StoredRecord| stored.log == log && matches!(stored.transaction, None | Some(Transaction::Committed));
+    if !allow_destructive {
+        // A record that cannot be read stops the copy only when its turn comes.
+        let records = contents.records()?.map_while(Result::ok).filter(is_copied);
+        republish::check_expiry(common, settings, topic, records.map(|stored| stored.record)).await?;
+    }
     let mut undecided = 0_u64;
     let mut is_wanted = |stored: &StoredRecord| {
         undecided += u64::from(stored.log == log && stored.transaction == Some(Transaction::Open));
-        stored.log == log && matches!(stored.transaction, None | Some(Transaction::Committed))
+        is_copied(stored)
     };
     let records = contents.records()?.filter(|stored| stored.as_ref().map_or(true, &mut is_wanted));
     republish::run(common, settings, topic, partition, records.map(|stored| Ok(stored?.record)), console).await?;

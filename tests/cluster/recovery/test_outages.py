@@ -193,7 +193,8 @@ def set_aside_values(broker):
 
 def move_to(cluster, brokers):
     ids = [broker.node_id for broker in brokers]
-    run_vltava("reassign", "move", TOPIC, 0, "--replicas", ",".join(map(str, ids)), "-b", cluster.bootstrap)
+    run_vltava("reassign", "move", TOPIC, 0, "--replicas", ",".join(map(str, ids)), "--allow-destructive",
+               "-b", cluster.bootstrap)
     wait_for("the reassignment", lambda: cluster.topic(TOPIC).get(0, {}).get("replicas") == ids, 90)
 
 

@@ -12,7 +12,7 @@ from harness import doctor, log_files
 from harness.history import EAGER, read_all
 from harness.processes import REPLICATED, binary, wait_for
 from harness.startup import command
-from harness.topics import consume, create_topic
+from harness.topics import consume, create_topic, produce
 from harness.wire import crc32c
 
 FREQUENT_SWEEPS = {"log_retention_check_interval_ms": "100"}
@@ -202,6 +202,22 @@ def test_a_stray_log_is_reported_exported_adopted_and_dropped(make_cluster):
     first, adopted = export(broker.data / "target-0")
     assert first["value"] == "target"
     assert adopted == records[1] | {"log": "target-0", "offset": 1, "transaction": None}
+
+
+def test_records_that_retention_would_delete_are_not_adopted(make_cluster, tmp_path):
+    cluster = make_cluster(1)
+    (broker,) = cluster.brokers
+    create_topic(cluster, "orders", retention_ms="-1")
+    create_topic(cluster, "target")
+    produce(cluster, "orders", [{"value": "new"}, {"value": "old", "timestamp": 1000}])
+    cluster.stop()
+    item = shutil.copytree(broker.data / "orders-0", tmp_path / "copy" / "orders-0")
+    cluster.start()
+    adopt = ("adopt", item, "--topic", "target", "-b", broker.address)
+    assert "--allow-destructive" in set_aside(*adopt, code=1)
+    set_aside(*adopt, "--allow-destructive")
+    cluster.stop()
+    assert [record["value"] for record in export(broker.data / "target-0")] == ["new", "old"]
 
 
 def test_unreplayed_journal_entries_are_adopted(make_cluster):

@@ -198,7 +198,7 @@ def test_more_segments_than_open_files_can_go(make_cluster, clock, how):
         create_topic(cluster, "hourly")
     else:
         setting = "retention.ms=1" if how == "retention" else "cleanup.policy=compact"
-        vltava(cluster, "configs", "set", "topic", "hourly", setting)
+        vltava(cluster, "configs", "set", "topic", "hourly", setting, "--allow-destructive")
     wait_for("the segments to go", lambda: clock.run(cluster.brokers, HOUR) or segments() <= 2)
     produce(cluster, "hourly", [{"key": b"k"}])
     assert "too many files" not in cluster.brokers[0].log_text()

@@ -46,7 +46,7 @@ def test_set_aside_data_is_listed_exported_and_adopted(cluster):
 
     start(cluster, KEEPER)
     wait_for("the alert", lambda: keeper.metric("vltava_set_aside_last_copies") == 2)
-    command(keeper, "topics", "create", "recovered", "--replication-factor", "1")
+    command(keeper, "topics", "create", "recovered", "--replication-factor", "1", "--config", "retention.ms=-1")
     command(keeper, "set-aside", "adopt", released["diverged"]["path"], "--topic", "recovered")
     assert served(cluster, "recovered") == list(enumerate(TAIL))
     assert items(keeper).keys() == released.keys()

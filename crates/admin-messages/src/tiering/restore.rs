@@ -138,6 +138,11 @@ pub struct Plan {
     pub metadata_offset: i64,
 }
 
+impl Plan {
+    /// Marks the warning that retention deletes restored records. Brokers of all releases send these words.
+    pub const EXPIRED: &str = "deletes its oldest records as soon as they are restored";
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionReport {
     pub topic: String,

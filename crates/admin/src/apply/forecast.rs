@@ -8,7 +8,8 @@ use super::step::{Alteration, Change, Step};
 use crate::forecast::{self, Caller, Facts, Forecast};
 
 impl Plan {
-    /// Says what the plan will do, and refuses the steps that lock out the caller, whose client has this id.
+    /// Says what the plan will do. Marks the steps that turn out to be destructive, and refuses those that lock out the
+    /// caller, whose client has this id.
     pub async fn forecast(&mut self, admin: &mut Admin, state: &State, client_id: String) -> Forecast {
         let (mut facts, changes) = (state.facts(client_id), Vec::from_iter(self.steps.iter().filter_map(change)));
         forecast::gather(admin, &changes, &mut facts).await;
@@ -22,6 +23,10 @@ impl Plan {
         for effect in &forecast.effects {
             if let Some((obstacle, last)) = effect.obstacle().zip(effect.causes.last()) {
                 steps[*last].obstacle.get_or_insert(obstacle);
+            }
+            let is_marked = effect.causes.iter().any(|index| steps[*index].danger.is_some());
+            if !is_marked && let Some((harm, last)) = effect.harm.zip(effect.causes.last()) {
+                steps[*last].danger = Some(harm.to_string());
             }
         }
         forecast

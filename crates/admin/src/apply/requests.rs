@@ -25,7 +25,7 @@ use crate::offers::Rights;
 /// The items of one request. Each request has the whole time limit.
 pub const BATCH: usize = 100;
 
-const CREATE_TOPICS_VERSION: i16 = 7;
+pub const CREATE_TOPICS_VERSION: i16 = 7;
 const CREATE_PARTITIONS_VERSION: i16 = 3;
 const INCREMENTAL_ALTER_CONFIGS_VERSION: i16 = 1;
 const DESCRIBE_CLUSTER_VERSION: i16 = 0;
@@ -125,7 +125,7 @@ fn outcome(name: &str, code: i16, message: Option<&StrBytes>) -> (String, Result
     (name.to_owned(), ApiError::check(code, message))
 }
 
-fn timeout_ms(admin: &Admin) -> i32 {
+pub fn timeout_ms(admin: &Admin) -> i32 {
     i32::try_from(admin.time_left().as_millis()).unwrap_or(i32::MAX)
 }
 

@@ -222,18 +222,10 @@ fn missing_passwords(desired: &Desired, stored: &BTreeMap<String, ScramIteration
     missing
 }
 
-/// ACLs can hide topics from all but a super user.
 async fn is_unused(admin: &mut Admin, caller: Option<&str>) -> bool {
     admin.restart_time_limit();
-    if !admin.topics(None).await.is_ok_and(|topics| topics.iter().all(|topic| is_internal(topic_name(topic)))) {
-        return false;
-    }
-    let acls = admin.describe_acls(&AclFilter::default()).await;
-    if matches!(acls, Err(AdminError::Api(error)) if error.code == ErrorCode::SecurityDisabled) {
-        return true;
-    }
-    let authorizer = crate::authorizer::read(admin, None).await.unwrap_or_default();
-    caller.is_some_and(|caller| authorizer.super_users.contains(caller))
+    admin.topics(None).await.is_ok_and(|topics| topics.iter().all(|topic| is_internal(topic_name(topic))))
+        && crate::authorizer::shows_all_topics(admin, caller).await
 }
 
 /// Whether a move of replicas sets the config, and removes it afterwards.

@@ -100,6 +100,8 @@ fn only_steps_that_can_cost_records_are_destructive() {
         ("configs: {cluster: {log.retention.hours: 0}}", true),
         ("configs: {cluster: {log.retention.hours: -1}}", false),
         ("configs: {cluster: {log.retention.hours: 0, log.retention.minutes: 1}}", false),
+        ("configs: {cluster: {vltava.remote.storage.deletion.grace.ms: 7}}", true),
+        ("configs: {cluster: {vltava.remote.storage.deletion.grace.ms: 30d}}", false),
         ("configs: {brokers: {1: {}}}", true),
     ] {
         let plan = plan(&read(text).unwrap(), &cluster(), false);

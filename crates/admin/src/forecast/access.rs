@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use vltava_acl::{AclFilter, AclSet, Operation, PatternFilter, Requester, Resource};
 
 use super::facts::{Facts, name_clients, or_unspecified, principal};
-use super::{Change, Effect, causes};
+use super::{Change, Effect, Harm, causes};
 use crate::clients::Client;
 use crate::failures::some_of;
 
@@ -52,7 +52,7 @@ pub fn of_acls(changes: &[Change], facts: &Facts) -> Vec<Effect> {
     }
     for ((name, action), (resource, clients)) in denied {
         let text = format!("{} will no longer {action} {name}", name_clients(&clients));
-        effects.push(Effect::new(&changes_of(changes, resource), text));
+        effects.push(Effect::destructive(Harm::Lockout, &changes_of(changes, resource), text));
     }
     effects.extend(of_transactional_ids(changes, facts, loses));
     effects
@@ -83,7 +83,7 @@ fn of_transactional_ids(
             name_clients(&clients),
             some_of(&ids)
         );
-        effects.push(Effect::new(&Vec::from_iter(causes), text));
+        effects.push(Effect::destructive(Harm::Lockout, &Vec::from_iter(causes), text));
     }
     effects
 }

@@ -7,7 +7,7 @@ use vltava_metadata::configs::per_ip_overrides;
 
 use super::facts::{Facts, name_clients};
 use super::levels::{CONNECTION_KEYS, Configs, Levels, touches};
-use super::{Change, Effect, causes, counted};
+use super::{Change, Effect, Harm, causes, counted};
 use crate::clients::Client;
 use crate::failures::{brokers, some_of};
 
@@ -56,7 +56,7 @@ pub fn effects(changes: &[Change], facts: &Facts, after: &Configs) -> Vec<Effect
     }
     if !refused.is_empty() {
         let text = format!("{} will refuse new connections of {}", brokers(&closed), name_clients(&refused));
-        effects.push(Effect::new(&causes, text));
+        effects.push(Effect::destructive(Harm::Lockout, &causes, text));
     }
 
     let open: u64 = facts.applications().map(|client| client.connections).sum();
@@ -65,13 +65,13 @@ pub fn effects(changes: &[Change], facts: &Facts, after: &Configs) -> Vec<Effect
     if !full.is_empty() {
         let open = counted(open as i64, "connection");
         let text = format!("{} will reach max.connections and refuse clients: {open} are open", brokers(&full));
-        effects.push(Effect::new(&causes, text));
+        effects.push(Effect::destructive(Harm::Lockout, &causes, text));
     }
 
     let allow_list = limits.iter().find(|(_, old, new)| new.per_address == 0 && old.per_address > 0);
     if let Some((.., new)) = allow_list.filter(|_| facts.clients.is_none()) {
         let text = format!("only these addresses will be able to connect: {}", some_of(new.overrides.keys()));
-        effects.push(Effect::new(&causes, text));
+        effects.push(Effect::destructive(Harm::Lockout, &causes, text));
     }
     effects
 }

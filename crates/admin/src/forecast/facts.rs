@@ -7,6 +7,7 @@ use std::ops::Range;
 use vltava_acl::{AclSet, Authorizer};
 use vltava_client::admin::{EARLIEST, LATEST, QuotaEntity};
 use vltava_security::sasl::ScramMechanism;
+use vltava_types::TopicId;
 
 use super::levels::Configs;
 use crate::clients::Client;
@@ -42,16 +43,19 @@ pub struct Facts {
     pub(super) access: Option<(Authorizer, AclSet)>,
     pub(super) credentials: BTreeSet<(String, ScramMechanism)>,
     pub(super) quotas: Option<Quotas>,
-    /// Whether the cluster takes backup points, and has one.
-    pub(super) has_backup: bool,
-    /// The number of backup points that are older than the new grace period.
-    pub(super) old_points: Option<usize>,
+    /// The number of backup points that are older than the new grace period, or soon will be.
+    pub(super) old_points: usize,
+    /// The deleted tiered topics that the object store still has.
+    pub(super) deleted_topics: Vec<String>,
     pub(super) gaps: Vec<String>,
     pub(super) has_failed: bool,
 }
 
 #[derive(Default)]
 pub(super) struct Topic {
+    pub id: TopicId,
+    /// Whether the newest backup point has it. Asked only for a deletion.
+    pub is_in_backup: bool,
     pub logs: BTreeMap<i32, Log>,
     /// For each group, the first offset that it has not read in each partition.
     pub readers: BTreeMap<String, BTreeMap<i32, i64>>,
@@ -122,7 +126,7 @@ impl Log {
     /// The end of the records at the start of the log that are older than a timestamp.
     pub fn end_before(&self, timestamp: i64, now_ms: i64) -> Option<i64> {
         let range = self.range()?;
-        if timestamp <= 0 {
+        if timestamp <= 0 || range.is_empty() {
             return Some(range.start);
         }
         if timestamp >= now_ms {

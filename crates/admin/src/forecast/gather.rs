@@ -7,6 +7,7 @@ mod access;
 mod configs;
 mod groups;
 mod logs;
+mod store;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -19,13 +20,15 @@ use vltava_client::admin::ConfigResourceType;
 use vltava_client::messages::{METADATA_VERSION, metadata_request};
 use vltava_host::clock;
 use vltava_protocol::make;
-use vltava_protocol::messages::DescribeClusterRequest;
+use vltava_protocol::messages::{DescribeClusterRequest, WireId as _};
+use vltava_types::TopicId;
 
 use super::Change;
 use super::facts::{Facts, Log, Topic};
 use super::levels::{CONNECTION_KEYS, GRACE_PERIOD, TOPIC_KEYS, touches};
 use super::losses::shorter_grace_ms;
-use super::rules::tightened;
+use super::rules::{SOON_MS, tightened};
+use crate::authorizer;
 use crate::lookup::topic_name;
 use crate::offers::Rights;
 
@@ -76,6 +79,10 @@ async fn rounds(admin: &Admin, limit: Duration, changes: &[Change], facts: &mut 
     (facts.brokers, round.rights) = cluster?;
     facts.topics = facts.note(topics).unwrap_or_default();
     configs::read(&round, changes, facts).await;
+    if shortens_defaults(changes, facts) {
+        let checked = round.check_all_topics_are_listed(facts.caller.principal.as_deref()).await;
+        facts.note(checked);
+    }
     facts.has_failed = !facts.gaps.is_empty();
 
     round.deadline = start + limit * 5 / 6;
@@ -88,20 +95,29 @@ async fn rounds(admin: &Admin, limit: Duration, changes: &[Change], facts: &mut 
         lookups.insert(topic.name.to_owned(), by_leader.collect());
     }
     facts.topics.retain(|name, _| lookups.contains_key(name));
-    let horizon = shorter_grace_ms(facts, &after).map(|grace_ms| facts.now_ms - grace_ms);
+    let horizon = shorter_grace_ms(facts, &after).map(|grace_ms| facts.now_ms - grace_ms + grace_ms.min(SOON_MS));
     let (answers, store, readers, access) = tokio::join!(
         Box::pin(logs::ask_leaders(&round, facts, &lookups)),
-        Box::pin(logs::ask_store(&round, facts, horizon)),
+        Box::pin(store::ask(&round, changes, facts, horizon)),
         Box::pin(groups::ask(&round, changes, facts)),
         Box::pin(access::ask(&round, changes, facts)),
     );
-    logs::add(answers, store, facts);
+    logs::add(answers, facts);
+    store.add_to(facts);
     access.add_to(facts);
 
     round.deadline = start + limit;
     Box::pin(logs::sample(&round, changes, facts)).await;
     Box::pin(groups::add(&round, changes, readers, facts)).await;
     Ok(())
+}
+
+/// Whether topics may keep less through a broker's default.
+fn shortens_defaults(changes: &[Change], facts: &Facts) -> bool {
+    changes.iter().filter(|change| touches(change, &TOPIC_KEYS)).any(|change| {
+        let Change::Configs { kind: kind @ ConfigResourceType::Broker, name, changes } = change else { return false };
+        facts.configs.shortening(*kind, name, changes).is_some()
+    })
 }
 
 const fn topic_with_records(change: &Change) -> Option<&String> {
@@ -136,6 +152,15 @@ impl Round<'_> {
         Ok((brokers, Rights(cluster.cluster_authorized_operations)))
     }
 
+    async fn check_all_topics_are_listed(&self, caller: Option<&str>) -> Found<()> {
+        self.require(Operation::Describe, "the ACLs")?;
+        let mut admin = self.admin.fork();
+        match timeout_at(self.deadline, authorizer::shows_all_topics(&mut admin, caller)).await {
+            Ok(true) => Ok(()),
+            _ => Err("ACLs may hide topics from you".to_owned()),
+        }
+    }
+
     /// Those that the changes name, or all if a broker's default for topics changes.
     async fn topics(&self, changes: &[Change]) -> Found<BTreeMap<String, Topic>> {
         let mut names = BTreeSet::from_iter(changes.iter().filter_map(topic_with_records).cloned());
@@ -161,7 +186,8 @@ impl Round<'_> {
                 (it.partition_index, Log { leader: it.leader_id, replicas, in_sync_replicas, ..Log::default() })
             });
             let rights = Rights(topic.topic_authorized_operations);
-            topics.insert(topic_name(topic).to_owned(), Topic { logs: logs.collect(), rights, ..Topic::default() });
+            let id = TopicId::from_wire(topic.topic_id);
+            topics.insert(topic_name(topic).to_owned(), Topic { id, logs: logs.collect(), rights, ..Topic::default() });
         }
         Ok(topics)
     }

@@ -18,8 +18,8 @@ const DEFAULT: i8 = ConfigSource::Default.code();
 /// Holds the values that Kafka describes without saying which broker config they come from.
 const UNEXPLAINED: i8 = DEFAULT + 1;
 
-/// The topic configs that decide what a topic keeps.
-const KEEPING: [&str; 8] = [
+/// The configs that decide what a topic or the object store keeps.
+const KEEPING: [&str; 9] = [
     "cleanup.policy",
     "retention.ms",
     "retention.bytes",
@@ -28,6 +28,7 @@ const KEEPING: [&str; 8] = [
     "delete.retention.ms",
     "min.compaction.lag.ms",
     "remote.storage.enable",
+    GRACE_PERIOD,
 ];
 
 /// The topic configs that a forecast judges.
@@ -46,12 +47,10 @@ pub(super) const CONNECTION_KEYS: [&str; 3] =
     ["max.connections", "max.connections.per.ip", "max.connections.per.ip.overrides"];
 pub(super) const GRACE_PERIOD: &str = "vltava.remote.storage.deletion.grace.ms";
 pub(super) const CHECK_INTERVAL: &str = "log.retention.check.interval.ms";
-pub(super) const BACKUP_EXCLUDE: &str = "vltava.backup.exclude";
 
 /// Every name under which a topic or a broker sets one of the configs above. None of them is a secret.
 pub(super) static NAMES: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
-    let others = [GRACE_PERIOD, CHECK_INTERVAL, BACKUP_EXCLUDE];
-    let keys = KEEPING.into_iter().chain(TOPIC_KEYS).chain(CONNECTION_KEYS).chain(others);
+    let keys = KEEPING.into_iter().chain(TOPIC_KEYS).chain(CONNECTION_KEYS).chain([CHECK_INTERVAL]);
     keys.flat_map(|key| [names(key, TOPIC), names(key, BROKER)].concat()).map(|(name, _)| name).collect()
 });
 
@@ -102,8 +101,7 @@ impl Levels {
         let mut after = self.clone();
         after.change(source, changes);
         KEEPING.into_iter().find_map(|key| {
-            let is_changed = |name: &&str| changes.iter().any(|change| change.name == **name);
-            let name = names(key, source).into_iter().map(|(name, _)| name).find(is_changed)?;
+            let name = &change_of(key, source, changes)?.name;
             match key {
                 "cleanup.policy" => (self.policies() != after.policies()).then(|| format!("changes {name}")),
                 "remote.storage.enable" => (self.is_on(key) && !after.is_on(key)).then(|| format!("turns off {name}")),
@@ -129,7 +127,7 @@ impl Levels {
         self.value(key)?.parse().ok()
     }
 
-    pub(super) fn is_on(&self, key: &'static str) -> bool {
+    fn is_on(&self, key: &'static str) -> bool {
         self.value(key).is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
@@ -181,13 +179,47 @@ impl Configs {
     /// The values that a topic, a broker or the cluster has of its own. `None` if they are unknown.
     pub fn own(&self, kind: ConfigResourceType, name: &str) -> Option<BTreeMap<String, String>> {
         let source = source(kind, name)?;
-        let levels = match source {
-            TOPIC => self.topics.get(name)?,
-            BROKER => self.brokers.get(&name.parse::<i32>().ok()?)?,
-            _ => self.brokers.values().next()?,
-        };
-        Some(levels.0.get(&source).cloned().unwrap_or_default())
+        Some(self.levels(source, name)?.0.get(&source).cloned().unwrap_or_default())
     }
+
+    /// What `apply` calls destructive in these changes.
+    pub fn danger(&self, kind: ConfigResourceType, name: &str, changes: &[ConfigChange]) -> Option<String> {
+        self.shortening(kind, name, changes).or_else(|| removal(source(kind, name)?, changes))
+    }
+
+    /// As [`Levels::shortening`]. A value that is unknown may have kept everything.
+    pub fn shortening(&self, kind: ConfigResourceType, name: &str, changes: &[ConfigChange]) -> Option<String> {
+        let source = source(kind, name)?;
+        match self.levels(source, name) {
+            Some(levels) if source == CLUSTER => levels.clone().for_all_brokers().shortening(source, changes),
+            Some(levels) => levels.shortening(source, changes),
+            None => {
+                let mut changed = KEEPING.into_iter().filter_map(|key| change_of(key, source, changes));
+                let limited = changed.find(|change| !matches!(change.value.as_deref(), Some("-1" | "true")))?;
+                Some(format!("replaces {}", limited.name))
+            }
+        }
+    }
+
+    /// The first broker's stand for the cluster's.
+    fn levels(&self, source: i8, name: &str) -> Option<&Levels> {
+        match source {
+            TOPIC => self.topics.get(name),
+            BROKER => self.brokers.get(&name.parse::<i32>().ok()?),
+            _ => self.brokers.values().next(),
+        }
+    }
+}
+
+/// Names a config that the changes remove from anything but a topic.
+pub(crate) fn removal(source: i8, changes: &[ConfigChange]) -> Option<String> {
+    let removed = changes.iter().find(|change| source != TOPIC && change.value.is_none())?;
+    Some(format!("deletes {}", removed.name))
+}
+
+/// The change of a config, under the first of its names that changes.
+fn change_of<'a>(key: &'static str, source: i8, changes: &'a [ConfigChange]) -> Option<&'a ConfigChange> {
+    names(key, source).into_iter().find_map(|(name, _)| changes.iter().find(|change| change.name == name))
 }
 
 /// Whether a change sets or removes one of these configs, under any of its names.

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use super::facts::{Facts, Log, Topic};
 use super::levels::{Configs, GRACE_PERIOD, touches};
-use super::{Change, Effect, causes, counted};
+use super::{Change, Effect, Harm, causes, counted};
 use crate::failures::some_of;
 use crate::retention::scale;
 use crate::units::{duration, size};
@@ -111,12 +111,14 @@ pub fn of_groups(changes: &[Change], facts: &Facts) -> Vec<Effect> {
     let mut effects = vec![];
     for (index, change) in changes.iter().enumerate() {
         match change {
-            Change::Reset { group, plan } => {
+            Change::Reset { group, kind, plan } => {
+                let noun = kind.noun();
                 let skipped = plan.values().filter_map(|it| Some(length(it.old?.max(it.start)..it.new)));
                 let repeated = plan.values().filter_map(|it| Some(length(it.new..it.old?.min(it.end))));
                 let texts = [
-                    in_partitions(skipped, "unread record").map(|records| format!("group {group} will skip {records}")),
-                    in_partitions(repeated, "record").map(|records| format!("group {group} will reread {records}")),
+                    in_partitions(skipped, "unread record")
+                        .map(|records| format!("{noun} {group} will skip {records}")),
+                    in_partitions(repeated, "record").map(|records| format!("{noun} {group} will reread {records}")),
                 ];
                 effects.extend(texts.into_iter().flatten().map(|text| Effect::new(&[index], text)));
             }
@@ -155,17 +157,22 @@ pub fn shorter_grace_ms(facts: &Facts, after: &Configs) -> Option<i64> {
     shorter.min()
 }
 
-pub fn of_backups(changes: &[Change], facts: &Facts, after: &Configs) -> Option<Effect> {
-    let grace = duration(shorter_grace_ms(facts, after)?.unsigned_abs());
-    let points = match facts.old_points {
-        // The newest of them stays, because the next point builds on it.
-        Some(0 | 1) => return None,
-        Some(count) => counted(count as i64 - 1, "point"),
-        None if facts.has_backup => "its older points".to_owned(),
-        None => return None,
-    };
-    let text = format!("with a grace period of {grace}, the backup will lose {points} at its next cleanup");
-    Some(Effect::new(&causes(changes, |change| touches(change, &[GRACE_PERIOD])), text))
+pub fn of_backups(changes: &[Change], facts: &Facts, after: &Configs) -> Vec<Effect> {
+    let Some(grace_ms) = shorter_grace_ms(facts, after) else { return vec![] };
+    let mut losses = vec![];
+    // The newest of them stays, because the next point builds on it.
+    if facts.old_points > 1 {
+        let points = counted(facts.old_points as i64 - 1, "point");
+        losses.push(format!("the backup will lose {points} at its next cleanup"));
+    }
+    if !facts.deleted_topics.is_empty() {
+        let names = some_of(&facts.deleted_topics);
+        losses.push(format!("the object store will lose these topics that long after their deletion: {names}"));
+    }
+    let grace = duration(grace_ms.unsigned_abs());
+    let causes = causes(changes, |change| touches(change, &[GRACE_PERIOD]));
+    let texts = losses.into_iter().map(|loss| format!("with a grace period of {grace}, {loss}"));
+    texts.map(|text| Effect::destructive(Harm::Backups, &causes, text)).collect()
 }
 
 fn length(range: Range<i64>) -> i64 {

@@ -9,8 +9,8 @@ use super::levels::{CHECK_INTERVAL, Configs, Levels, TOPIC_KEYS, touches};
 use super::{Change, causes};
 use crate::retention::Retention;
 
-/// Records that a shorter retention deletes within this time count as lost by the change.
-const SOON_MS: i64 = 3_600_000;
+/// What a shorter retention or grace period deletes within this time counts as lost by the change.
+pub const SOON_MS: i64 = 3_600_000;
 
 /// A topic whose rules get tighter.
 pub struct Tightened<'a> {

@@ -6,7 +6,7 @@ use vltava_client::admin::{ConfigChange, ConfigResourceType, EARLIEST, EARLIEST_
 use vltava_metadata::configs::ConfigSource;
 
 use super::facts::{Log, Topic};
-use super::{Caller, Change, Facts, Levels, forecast};
+use super::{Caller, Change, Facts, Harm, Levels, forecast};
 use crate::clients::{Client, Counts};
 
 const HOUR_MS: i64 = 3_600_000;
@@ -36,7 +36,7 @@ fn cluster() -> Facts {
     let shop = Client { writes: ["t".to_owned()].into(), per_second, ..client("shop", "10.0.0.7") };
     facts.clients = Some(vec![shop, client("vltava", "10.0.0.1")]);
     facts.quotas = Some([].into());
-    facts.old_points = Some(5);
+    facts.old_points = 5;
     facts
 }
 
@@ -134,6 +134,52 @@ fn harmful_configs_are_counted_and_can_be_undone() {
 }
 
 #[test]
+fn a_change_is_destructive_if_it_deletes_something_or_locks_out_a_client() {
+    let harm = |text, facts: &Facts| forecast(&[configs(text)], facts).harm();
+    let mut unused = cluster();
+    unused.clients = Some(vec![]);
+    unused.old_points = 1;
+    unused.topics.get_mut("t").unwrap().logs.get_mut(&0).unwrap().offsets.insert(EARLIEST, 200);
+    for (text, expected) in [
+        ("t retention.ms=30", Harm::Records),
+        ("1 log.retention.bytes=250", Harm::Records),
+        ("default log.cleanup.policy=compact", Harm::Records),
+        ("default vltava.remote.storage.deletion.grace.ms=7", Harm::Backups),
+        ("t min.insync.replicas=3", Harm::Lockout),
+        ("t max.message.bytes=5", Harm::Lockout),
+        ("default max.connections=1", Harm::Lockout),
+    ] {
+        assert_eq!(harm(text, &cluster()), Some(expected), "{text}");
+        assert_eq!(harm(text, &unused), None, "{text}");
+    }
+    unused.deleted_topics.push("gone".to_owned());
+    assert_eq!(harm("default vltava.remote.storage.deletion.grace.ms=7", &unused), Some(Harm::Backups));
+    for change in [Change::DeleteTopic("t".to_owned()), Change::Partitions { topic: "t".to_owned(), count: 2 }] {
+        assert_eq!(forecast(&[change], &cluster()).harm(), None);
+    }
+}
+
+#[test]
+fn without_a_forecast_a_change_is_judged_as_apply_does() {
+    let unknown = Facts { has_failed: true, ..Facts::default() };
+    let with_configs = Facts { has_failed: true, configs: cluster().configs, ..Facts::default() };
+    for (text, if_unknown, if_known) in [
+        ("t retention.ms=86400000", true, true),
+        ("t retention.ms=864000000", true, false),
+        ("t retention.ms=-1", false, false),
+        ("t cleanup.policy", true, false),
+        ("t max.message.bytes=5 segment.ms", false, false),
+        ("default log.retention.hours=1", true, true),
+        ("default vltava.remote.storage.deletion.grace.ms=7", true, true),
+        ("1 max.connections=1", false, false),
+        ("1 max.connections", true, true),
+    ] {
+        assert_eq!(forecast(&[configs(text)], &unknown).harm().is_some(), if_unknown, "{text}");
+        assert_eq!(forecast(&[configs(text)], &with_configs).harm().is_some(), if_known, "{text}");
+    }
+}
+
+#[test]
 fn a_default_quota_slows_only_the_clients_without_their_own() {
     let quota = |user: Option<&str>, limit| Change::Quota {
         entity: [("user".to_owned(), user.map(str::to_owned))].into(),
@@ -159,7 +205,8 @@ fn a_silent_leader_does_not_make_a_deletion_look_harmless() {
 #[test]
 fn the_undo_of_a_deletion_names_the_limits_of_the_backup() {
     let mut facts = cluster();
-    facts.has_backup = true;
+    assert!(forecast(&[Change::DeleteTopic("t".to_owned())], &facts).undo.is_empty());
+    facts.topics.get_mut("t").unwrap().is_in_backup = true;
     let expected = expect![[r#"
         topic t will lose all 100 records (1000 B) at once; not yet read: 70 by group billing
         topic t was recently used by client "shop" (ann at 10.0.0.7)

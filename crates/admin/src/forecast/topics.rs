@@ -6,7 +6,7 @@ use super::facts::{Facts, Log, Topic, name_clients};
 use super::levels::Configs;
 use super::losses::Records;
 use super::rules::{Tightened, Tightening, tightened};
-use super::{Change, Effect, counted};
+use super::{Change, Effect, Harm, counted};
 use crate::retention::scale;
 use crate::units::{duration, size};
 
@@ -32,14 +32,18 @@ pub fn effects(changes: &[Change], facts: &Facts, after: &Configs) -> Vec<Effect
     for tightened in tightened(changes, facts, after) {
         let judged =
             Judged { name: tightened.name, topic: &facts.topics[tightened.name], tightened: &tightened, facts };
-        let mut texts = judged.by_age();
-        texts.extend(judged.by_size());
-        texts.extend(judged.without_object_store());
-        texts.extend(judged.by_compaction());
-        texts.extend(judged.missed_tombstones());
-        texts.extend(judged.too_few_replicas());
-        texts.extend(judged.too_large());
-        effects.extend(texts.into_iter().map(|text| Effect::new(&tightened.causes, text)));
+        let mut losses = judged.by_age();
+        if losses.is_empty() {
+            let odd = judged.any(|rule| rule.age).and_then(|age| odd_retention(judged.name, age.retention_ms));
+            effects.extend(odd.map(|text| Effect::new(&tightened.causes, text)));
+        }
+        losses.extend(judged.by_size());
+        losses.extend(judged.without_object_store());
+        losses.extend(judged.by_compaction());
+        losses.extend(judged.missed_tombstones());
+        effects.extend(losses.into_iter().map(|text| Effect::destructive(Harm::Records, &tightened.causes, text)));
+        let stopped_writes = judged.too_few_replicas().into_iter().chain(judged.too_large());
+        effects.extend(stopped_writes.map(|text| judged.for_writers(text)));
     }
     effects
 }
@@ -130,9 +134,6 @@ impl Judged<'_> {
             let when = format!("as they expire over the next {}", duration(limit.horizon_ms.unsigned_abs()));
             losses.push(loss(self.name, &soon, &when));
         }
-        if losses.is_empty() {
-            return Vec::from_iter(odd_retention(self.name, limit.retention_ms));
-        }
         let retention = duration(limit.retention_ms.unsigned_abs());
         losses.into_iter().map(|loss| format!("with a retention of {retention}, {loss}")).collect()
     }
@@ -192,10 +193,9 @@ impl Judged<'_> {
             return None;
         }
         Some(format!(
-            "topic {} will refuse writes with acks=all in {} with fewer than {required} in-sync replicas{}",
+            "topic {} will refuse writes with acks=all in {} with fewer than {required} in-sync replicas",
             self.name,
-            counted(stopped as i64, "partition"),
-            self.writers()
+            counted(stopped as i64, "partition")
         ))
     }
 
@@ -204,17 +204,21 @@ impl Judged<'_> {
         let average = Records::all(self.topic)?.average_bytes();
         let largest = self.topic.largest_batch.max(average).filter(|largest| *largest > limit)?;
         Some(format!(
-            "topic {} will refuse writes of more than {}, and has had writes of {} or more{}",
+            "topic {} will refuse writes of more than {}, and has had writes of {} or more",
             self.name,
             size(limit.unsigned_abs()),
-            size(largest.unsigned_abs()),
-            self.writers()
+            size(largest.unsigned_abs())
         ))
     }
 
-    fn writers(&self) -> String {
+    /// Writes that stop lock out the clients that write now.
+    fn for_writers(&self, text: String) -> Effect {
         let writers = Vec::from_iter(self.facts.applications().filter(|client| client.writes.contains(self.name)));
-        if writers.is_empty() { String::new() } else { format!("; it is written by {}", name_clients(&writers)) }
+        if writers.is_empty() {
+            return Effect::new(&self.tightened.causes, text);
+        }
+        let text = format!("{text}; it is written by {}", name_clients(&writers));
+        Effect::destructive(Harm::Lockout, &self.tightened.causes, text)
     }
 
     /// A rule on a partition's leader.

@@ -7,12 +7,13 @@ use vltava_client::admin::{ConfigChange, ConfigResourceType, Partition, QuotaEnt
 
 use super::Change;
 use super::facts::Facts;
-use super::levels::BACKUP_EXCLUDE;
 use crate::apply::HIDDEN;
 use crate::events::printable;
 use crate::health::shell_words;
+use crate::progress::OffsetKind;
 
 const RESTORE: &str = "restore";
+const GROUPS_RESET: &str = "groups reset";
 
 /// A command of `vltava`, without the options that select the cluster.
 #[derive(Debug)]
@@ -42,21 +43,19 @@ pub fn commands(change: &Change, facts: &Facts) -> Vec<Command> {
     let has_acl = |acl: &AclBinding| facts.access.as_ref().is_some_and(|(_, acls)| acls.contains(acl));
     match change {
         Change::Configs { kind, name, changes } => of_configs(*kind, name, changes, facts),
-        Change::DeleteTopic(name) => {
-            let is_included = facts.configs.topics.get(name).is_some_and(|levels| !levels.is_on(BACKUP_EXCLUDE));
+        Change::DeleteTopic(name) if facts.topics.get(name).is_some_and(|topic| topic.is_in_backup) => {
             let options = vec!["--deleted".to_owned(), format!("--topics={name}")];
-            if facts.has_backup && is_included {
-                vec![Command { name: RESTORE, operands: vec![], options }]
-            } else {
-                vec![]
-            }
+            vec![Command { name: RESTORE, operands: vec![], options }]
         }
-        Change::Reset { group, plan } => {
+        Change::Reset { group, kind, plan } => {
+            let name = if *kind == OffsetKind::Share { "queues reset" } else { GROUPS_RESET };
             let moved = plan.iter().filter(|(_, change)| change.old != Some(change.new));
-            resets(group, moved.filter_map(|(partition, change)| Some((partition, change.old?))))
+            resets(name, group, moved.filter_map(|(partition, change)| Some((partition, change.old?))))
         }
         Change::DeleteGroup(name) => match facts.idle_groups.get(name) {
-            Some(group) if !group.is_queue => resets(name, group.offsets.iter().map(|(at, offset)| (at, *offset))),
+            Some(group) if !group.is_queue => {
+                resets(GROUPS_RESET, name, group.offsets.iter().map(|(at, offset)| (at, *offset)))
+            }
             _ => vec![],
         },
         Change::AddAcl(acl) if !has_acl(acl) => Vec::from_iter(of_acl(acl, true)),
@@ -74,8 +73,8 @@ pub fn lasting(change: &Change, facts: &Facts) -> Option<String> {
         }
         Change::Partitions { topic, .. } => Some(format!("the number of partitions of topic {topic}")),
         Change::DeleteCredential { user, .. } => Some(format!("the password of {user}")),
-        Change::Reset { group, plan } if plan.values().any(|change| change.old.is_none()) => {
-            Some(format!("the unset offsets of group {group}"))
+        Change::Reset { group, kind, plan } if plan.values().any(|change| change.old.is_none()) => {
+            Some(format!("the unset offsets of {} {group}", kind.noun()))
         }
         _ => None,
     }
@@ -134,13 +133,13 @@ fn restoring(
 }
 
 /// One command for each topic and offset.
-fn resets<'a>(group: &str, offsets: impl Iterator<Item = (&'a Partition, i64)>) -> Vec<Command> {
+fn resets<'a>(name: &'static str, group: &str, offsets: impl Iterator<Item = (&'a Partition, i64)>) -> Vec<Command> {
     let mut alike = BTreeMap::<(&str, i64), Vec<String>>::new();
     for ((topic, index), offset) in offsets {
         alike.entry((topic, offset)).or_default().push(index.to_string());
     }
     let command = |((topic, offset), indexes): ((&str, i64), Vec<String>)| Command {
-        name: "groups reset",
+        name,
         operands: vec![group.to_owned()],
         options: vec![format!("--topic={topic}:{}", indexes.join(",")), format!("--to={offset}"), "--execute".into()],
     };

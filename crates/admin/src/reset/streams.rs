@@ -73,7 +73,7 @@ impl Reset {
         }
         let reset = Self { offsets: new_offsets(&plan), internal_topics };
         let mut changes = Vec::from_iter(reset.internal_topics.iter().cloned().map(Change::DeleteTopic));
-        changes.push(Change::Reset { group: id.to_owned(), plan });
+        changes.push(Change::Reset { group: id.to_owned(), kind: OffsetKind::Committed, plan });
         Ok((reset, changes))
     }
 

@@ -35,6 +35,14 @@ pub struct Scope {
 }
 
 impl Scope {
+    /// The name under which a topic is restored.
+    pub fn target_of<'a>(&'a self, topic: &'a str) -> &'a str {
+        match &self.target {
+            Some(target) if topic != SCHEMAS_TOPIC => target,
+            _ => topic,
+        }
+    }
+
     pub async fn choose(
         admin: &mut RestoreAdmin,
         request: &Request,

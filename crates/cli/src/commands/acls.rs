@@ -11,7 +11,7 @@ use vltava_acl::{
 use vltava_admin::forecast::Change;
 
 use super::report::Report;
-use super::{Changing, Common, Listing, Outcome, changing};
+use super::{Common, Guarded, Listing, Outcome, changing};
 use crate::acl_names;
 use crate::console::Console;
 use crate::failures::{Failures, cannot};
@@ -58,7 +58,7 @@ pub struct Add {
     #[arg(long, default_value = WILDCARD, value_parser = acl_names::host)]
     host: String,
     #[command(flatten)]
-    common: Changing,
+    common: Guarded,
 }
 
 #[derive(Debug, Args)]

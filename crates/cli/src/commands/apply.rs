@@ -37,7 +37,8 @@ pub struct Arguments {
     /// Do not ask before the changes.
     #[arg(short, long)]
     yes: bool,
-    /// Allow steps that delete something, shorten retention, change a cleanup policy or lower a replication factor.
+    /// Allow steps that delete something, shorten retention, change a cleanup policy, lower a replication factor or lock
+    /// out a client.
     #[arg(long)]
     allow_destructive: bool,
     /// Also delete the topics, users, ACLs, quotas and subjects that the files' sections do not list.
@@ -70,11 +71,11 @@ pub async fn run(arguments: &Arguments, console: &mut Console<'_>) -> anyhow::Re
         console.complain(format_args!("warning: {warning}"))?;
     }
     let mut plan = apply::plan(&desired, &state, arguments.prune);
+    let forecast = Box::pin(plan.forecast(&mut admin, &state, caller.client_id)).await;
     if !plan.steps.is_empty() || common.output != Format::Table {
         // A closed pipe must not pass for success.
         common.show(&report(&plan), console).map_err(|error| anyhow!("cannot print the plan: {error}"))?;
     }
-    let forecast = Box::pin(plan.forecast(&mut admin, &state, caller.client_id)).await;
     changing::warn(&forecast, arguments.check, console)?;
     let changes = format!("{} change{}", plan.drift(), if plan.drift() == 1 { "" } else { "s" });
     for missing in &state.missing_passwords {

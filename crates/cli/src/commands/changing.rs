@@ -1,7 +1,8 @@
-//! The options of the commands that change something, and how they show a forecast. None of them asks a question.
+//! The options of the commands that change something, and how they act on a forecast. None of them asks a question.
 
 use std::ops::Deref;
 
+use anyhow::ensure;
 use clap::Args;
 use vltava_admin::dry_run;
 use vltava_admin::forecast::{self, Caller, Change, Forecast};
@@ -20,6 +21,16 @@ pub struct Changing {
     common: Common,
 }
 
+/// The options of a change that can delete records or lock out a client as a side effect.
+#[derive(Debug, Args)]
+pub struct Guarded {
+    /// Make the change although it deletes records or backups, or locks out a client.
+    #[arg(long)]
+    allow_destructive: bool,
+    #[command(flatten)]
+    changing: Changing,
+}
+
 impl Changing {
     /// Warns of the effects. Returns whether to make the changes, which a dry run validates instead.
     pub(super) async fn announce(
@@ -28,18 +39,58 @@ impl Changing {
         admin: &mut Admin,
         console: &mut Console<'_>,
     ) -> anyhow::Result<bool> {
-        if self.dry_run {
-            let mut outcomes = vec![];
-            for change in changes {
-                outcomes.push(Box::pin(dry_run::validate(admin, change)).await);
-            }
-            announce(changes, false, admin, self, console).await?;
-            together(outcomes)?;
-            console.complain("nothing is changed with --dry-run")?;
-        } else {
-            announce(changes, true, admin, self, console).await?;
+        self.decide(changes, false, admin, console).await
+    }
+
+    async fn decide(
+        &self,
+        changes: &[Change],
+        allow_destructive: bool,
+        admin: &mut Admin,
+        console: &mut Console<'_>,
+    ) -> anyhow::Result<bool> {
+        let forecast = Box::pin(forecast::ask(admin, changes, caller(self)?)).await;
+        warn(&forecast, self.dry_run, console)?;
+        let refusal = match forecast.harm() {
+            Some(harm) if !allow_destructive => Some(format!("that {harm}, which needs --allow-destructive")),
+            _ => None,
+        };
+        if !self.dry_run && refusal.is_none() {
+            show_undo(&forecast, self, console)?;
+            return Ok(true);
         }
-        Ok(!self.dry_run)
+        // The flag would not help a change that the cluster rejects.
+        let mut outcomes = vec![];
+        for change in changes {
+            outcomes.push(Box::pin(dry_run::validate(admin, change)).await);
+        }
+        together(outcomes)?;
+        if let Some(refusal) = refusal {
+            ensure!(self.dry_run, "{refusal}\nnothing was changed");
+            console.complain(format_args!("note: {refusal}"))?;
+        }
+        console.complain("nothing is changed with --dry-run")?;
+        Ok(false)
+    }
+}
+
+impl Guarded {
+    /// As [`Changing::announce`], but fails for a destructive change unless that is allowed.
+    pub(super) async fn announce(
+        &self,
+        changes: &[Change],
+        admin: &mut Admin,
+        console: &mut Console<'_>,
+    ) -> anyhow::Result<bool> {
+        self.changing.decide(changes, self.allow_destructive, admin, console).await
+    }
+}
+
+impl Deref for Guarded {
+    type Target = Common;
+
+    fn deref(&self) -> &Common {
+        &self.changing
     }
 }
 

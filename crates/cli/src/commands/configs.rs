@@ -9,7 +9,7 @@ use vltava_client::{Admin, AdminError, ApiError};
 use vltava_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 
 use super::report::Report;
-use super::{Changing, Listing, Outcome, config};
+use super::{Guarded, Listing, Outcome, config};
 use crate::console::Console;
 use crate::failures::cannot;
 use crate::ignored_configs;
@@ -30,7 +30,7 @@ pub enum Command {
     /// Set configs. Durations and sizes may have units, as in retention.ms=7d or retention.bytes=10GB.
     Set {
         #[command(flatten)]
-        common: Changing,
+        common: Guarded,
         #[command(flatten)]
         entity: Entity,
         #[arg(required = true, value_name = "NAME=VALUE", value_parser = config)]
@@ -39,7 +39,7 @@ pub enum Command {
     /// Set configs back to their defaults.
     Unset {
         #[command(flatten)]
-        common: Changing,
+        common: Guarded,
         #[command(flatten)]
         entity: Entity,
         #[arg(required = true)]

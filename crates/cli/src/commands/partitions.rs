@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use anyhow::ensure;
 use clap::{Args, Subcommand, ValueEnum};
 use futures::future::join_all;
 use serde_json::{Value, json};
 use vltava_admin::moves::name;
-use vltava_client::ApiError;
 use vltava_client::admin::{EARLIEST, ElectionType, LATEST, Partition};
+use vltava_client::{Admin, AdminError, ApiError};
 use vltava_types::ErrorCode;
 
 use super::report::Report;
@@ -247,6 +248,9 @@ pub enum ReassignCommand {
         /// The target brokers; the first is the preferred leader.
         #[arg(short, long, required = true, value_delimiter = ',')]
         replicas: Vec<i32>,
+        /// Allow fewer replicas than the partition has.
+        #[arg(long)]
+        allow_destructive: bool,
     },
     /// Cancel the move of a partition.
     Cancel {
@@ -258,15 +262,27 @@ pub enum ReassignCommand {
 }
 
 pub async fn reassign(command: ReassignCommand, console: &mut Console<'_>) -> Outcome {
+    let may_shrink = matches!(command, ReassignCommand::Move { allow_destructive: true, .. });
     let (common, partition, replicas) = match command {
         ReassignCommand::List { common } => return list_moves(&common, console).await,
-        ReassignCommand::Move { common, topic, partition, replicas } => (common, (topic, partition), Some(replicas)),
+        ReassignCommand::Move { common, topic, partition, replicas, .. } => {
+            (common, (topic, partition), Some(replicas))
+        }
         ReassignCommand::Cancel { common, topic, partition } => (common, (topic, partition), None),
     };
     let name = format!("{}-{}", partition.0, partition.1);
     let what = if replicas.is_some() { format!("move {name}") } else { format!("cancel the move of {name}") };
+    let mut admin = common.admin(console).await?;
+    if !may_shrink && let Some(replicas) = &replicas {
+        let factor = replication_factor(&mut admin, &partition).await.map_err(cannot(&what))?;
+        ensure!(
+            factor <= replicas.len(),
+            "that lowers the replication factor of {name} from {factor} to {}, which needs --allow-destructive",
+            replicas.len()
+        );
+    }
     let moves = BTreeMap::from([(partition, replicas)]);
-    let outcomes = common.admin(console).await?.alter_reassignments(&moves, true).await.map_err(cannot(&what))?;
+    let outcomes = admin.alter_reassignments(&moves, true).await.map_err(cannot(&what))?;
     for outcome in outcomes.into_values() {
         outcome.map_err(|error| cannot(&what)(error.into()))?;
     }
@@ -275,6 +291,18 @@ pub async fn reassign(command: ReassignCommand, console: &mut Console<'_>) -> Ou
     } else {
         "begun; see `vltava reassign list`"
     })?)
+}
+
+/// During a move, the smaller of the old and the new one. Zero if the partition does not exist.
+async fn replication_factor(admin: &mut Admin, (topic, index): &Partition) -> Result<usize, AdminError> {
+    let moving = admin.list_reassignments(None).await?;
+    let mut moving = moving.iter().filter(|it| it.name.as_str() == topic).flat_map(|it| &it.partitions);
+    if let Some(it) = moving.find(|it| it.partition_index == *index) {
+        return Ok(it.replicas.len().saturating_sub(it.adding_replicas.len().max(it.removing_replicas.len())));
+    }
+    let topics = admin.topics(Some(std::slice::from_ref(topic))).await?;
+    let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
+    Ok(partitions.find(|it| it.partition_index == *index).map_or(0, |it| it.replica_nodes.len()))
 }
 
 async fn list_moves(common: &Listing, console: &mut Console<'_>) -> Outcome {

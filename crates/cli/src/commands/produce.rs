@@ -14,9 +14,8 @@ use clap::{Args, ValueEnum};
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
-use vltava_client::admin::ConfigResourceType;
+use vltava_admin::topics;
 use vltava_client::{ApiError, ProducerConfig, ProducerRecord, RecordMetadata, Security, TransactionConfig};
-use vltava_host::clock;
 use vltava_protocol::batch::RecordHeader;
 use vltava_types::ErrorCode;
 
@@ -43,6 +42,9 @@ pub struct Produce {
     /// Choose partitions by key, instead of keeping those of --input.
     #[arg(long, requires = "input", conflicts_with = "partition")]
     repartition: bool,
+    /// Also write the records of --input that are older than the topic's retention, which will delete them.
+    #[arg(long, requires = "input")]
+    allow_destructive: bool,
     /// The key of every record.
     #[arg(short, long, conflicts_with = "key_separator")]
     key: Option<String>,
@@ -123,7 +125,6 @@ pub async fn run(mut arguments: Produce, console: &mut Console<'_>) -> Outcome {
     let mut values = arguments.values.iter();
     let unit = if arguments.values.is_empty() { "line" } else { "value" };
     let has_new_timestamps = Arc::new(AtomicBool::new(false));
-    let mut oldest_timestamp: Option<i64> = None;
     let send_all = async {
         if let Some(target) = &mut target
             && let Some(file) = InputFile::open().context("cannot read standard input")?
@@ -164,8 +165,6 @@ pub async fn run(mut arguments: Produce, console: &mut Console<'_>) -> Outcome {
                 let admitted = target.admit(&record, &producer).await;
                 admitted.map_err(|error| anyhow::anyhow!("{}: {error:#}{resume}", place()))?;
             }
-            let given = record.timestamp.map(|timestamp| timestamp.value()).filter(|timestamp| *timestamp >= 0);
-            oldest_timestamp = oldest_timestamp.into_iter().chain(given).min();
             let (outcomes, pending) = (outcomes.clone(), watchdog.begin());
             let (timestamp, has_new_timestamps) = (record.timestamp, Arc::clone(&has_new_timestamps));
             let taken = producer.produce(record, move |outcome| {
@@ -215,10 +214,6 @@ pub async fn run(mut arguments: Produce, console: &mut Console<'_>) -> Outcome {
     if has_new_timestamps.load(Ordering::Relaxed) {
         console
             .complain("warning: the broker replaced the timestamps, because message.timestamp.type is LogAppendTime")?;
-    } else if let Some(timestamp) = oldest_timestamp
-        && has_expired(&arguments, timestamp).await == Some(true)
-    {
-        console.complain("warning: some records are older than the topic's retention.ms, and may be deleted soon")?;
     }
     let mut report = Report::new(&["topic", "partition", "records", "first_offset", "last_offset"]);
     for (partition, written) in written {
@@ -246,7 +241,9 @@ async fn check_file(
         let mut highest = None;
         for (line, number) in file.lines().zip(1_u64..) {
             let record = parse(&line?).with_context(|| format!("line {number}"))?;
-            highest = highest.max(record.and_then(|record| record.partition));
+            let Some(record) = record else { continue };
+            target.check_expiry(&record).with_context(|| format!("line {number}"))?;
+            highest = highest.max(record.partition);
         }
         file.rewind()?;
         if let Some(partition) = highest {
@@ -282,18 +279,8 @@ async fn validates_schemas(arguments: &Produce) -> Option<bool> {
     Some(configs.iter().any(|(name, value)| name.ends_with(".schema.validation") && value.eq_ignore_ascii_case("true")))
 }
 
-async fn has_expired(arguments: &Produce, timestamp: i64) -> Option<bool> {
-    let configs = topic_configs(arguments).await?;
-    let retention_ms: i64 = configs.get("retention.ms")?.parse().ok()?;
-    let age_ms = clock::now().value() - timestamp;
-    Some(configs.get("cleanup.policy")?.contains("delete") && (0..age_ms).contains(&retention_ms))
-}
-
-/// `None` or empty if they cannot be read, as without the permission.
 async fn topic_configs(Produce { common, settings, topic, .. }: &Produce) -> Option<BTreeMap<String, String>> {
-    let mut admin = common.target(settings).ok()?.client();
-    let described = admin.describe_configs(None, &[(ConfigResourceType::Topic, topic.clone())]).await.ok()?.pop()?;
-    Some(described.configs.into_iter().filter_map(|it| Some((it.name.to_string(), it.value?.to_string()))).collect())
+    topics::configs(&mut common.target(settings).ok()?.client(), topic).await
 }
 
 fn count(written: &mut BTreeMap<i32, Written>, outcome: anyhow::Result<RecordMetadata>) -> Outcome {

@@ -1,16 +1,35 @@
 //! Appends stored records to a partition, with their keys, headers and timestamps.
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, bail};
 use serde_json::json;
 use tokio::sync::mpsc;
+use vltava_admin::topics;
 use vltava_client::{Producer, ProducerConfig, ProducerRecord, Security};
+use vltava_host::clock;
 use vltava_protocol::batch::Record;
 
+use super::expiry::Expiry;
 use super::report::Report;
 use super::stall::Transfer;
 use super::{Common, Outcome};
 use crate::console::Console;
 use crate::watchdog::Watchdog;
+
+/// Fails if the topic's retention would delete one of the records at once.
+pub async fn check_expiry(
+    common: &Common,
+    pairs: &[String],
+    topic: &str,
+    records: impl Iterator<Item = Record>,
+) -> Outcome {
+    let configs = topics::configs(&mut common.target(pairs)?.client(), topic).await;
+    let expiry = Expiry::of(&configs.unwrap_or_default());
+    for Record { offset, timestamp, .. } in records {
+        let checked = expiry.check(timestamp, clock::now());
+        checked.map_err(|error| anyhow!("offset {offset}: {error}\nnothing was written"))?;
+    }
+    Ok(())
+}
 
 /// `pairs` are the producer's settings, as `NAME=VALUE`. An error says how many records were acknowledged.
 pub async fn run(

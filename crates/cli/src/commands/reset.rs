@@ -47,7 +47,7 @@ impl ResetOptions {
         let target = self.to.or(self.shift_by.map(Target::Shift)).expect("the group of options is required");
         let kind = reset::kind_of(admin, group).await?;
         let plan = reset::plan_chosen(admin, group, kind, &self.topics, &self.partitions, target, console).await?;
-        let change = Change::Reset { group: group.to_owned(), plan: plan.clone() };
+        let change = Change::Reset { group: group.to_owned(), kind, plan: plan.clone() };
         // The coordinator refuses to reset a group with members, so there will be nothing to undo.
         let has_members = Group::describe(admin, group).await.is_ok_and(|it| !it.members.is_empty());
         changing::announce(&[change], self.execute && !has_members, admin, common, console).await?;

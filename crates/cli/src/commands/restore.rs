@@ -49,6 +49,9 @@ pub struct Arguments {
     /// Continue past missing or corrupt objects, without their records.
     #[arg(long)]
     skip_damaged: bool,
+    /// Restore topics although their retention deletes some of the records at once.
+    #[arg(long)]
+    allow_destructive: bool,
     /// Show what would be restored, without reading the records or changing anything.
     #[arg(long)]
     dry_run: bool,
@@ -81,6 +84,7 @@ pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
         is_tiered_only: arguments.tiered_only,
         leave_behind: arguments.leave_behind.into_iter().collect(),
         deleted: arguments.deleted.map(|generation| restore::Deleted { generation }),
+        allows_destructive: arguments.allow_destructive,
         options,
     };
     let admin = common.admin(console).await?;

@@ -7,6 +7,7 @@ use axum::extract::Query;
 use serde::Deserialize;
 use serde_json::json;
 use vltava_acl::Operation;
+use vltava_admin::forecast::Change;
 use vltava_admin::offers::can_set_broker_config;
 use vltava_admin::units::{config_text, config_value};
 use vltava_client::admin::{ConfigChange, ConfigResourceType};
@@ -16,7 +17,7 @@ use vltava_protocol::messages::describe_configs_request::DescribeConfigsResource
 use vltava_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 
 use super::brokers::{self, Broker};
-use super::{Named, Reply, done, offers};
+use super::{Named, Reply, done, forecast, offers};
 use crate::Error;
 use crate::cluster::{Cluster, may};
 use crate::sessions::User;
@@ -35,6 +36,8 @@ pub struct TopicConfig {
     config: String,
     /// Null removes the override.
     value: Option<String>,
+    #[serde(default)]
+    allow_destructive: bool,
 }
 
 #[derive(Deserialize)]
@@ -44,6 +47,8 @@ pub struct BrokerConfig {
     config: String,
     /// Null removes the override.
     value: Option<String>,
+    #[serde(default)]
+    allow_destructive: bool,
 }
 
 pub async fn of_topic(user: User, Query(Named { name }): Query<Named>) -> Reply {
@@ -75,16 +80,30 @@ pub async fn of_broker(User { cluster, .. }: User, Query(Broker { id }): Query<B
     })
 }
 
-pub async fn change_topic(User { cluster, .. }: User, Json(new): Json<TopicConfig>) -> Reply {
-    let changes = [change(new.config, new.value.as_deref())?];
-    cluster.admin().await?.alter_configs(None, ConfigResourceType::Topic, &new.name, &changes).await?;
-    done()
+pub async fn change_topic(user: User, Json(new): Json<TopicConfig>) -> Reply {
+    let change = change(new.config, new.value.as_deref())?;
+    alter(user, None, (ConfigResourceType::Topic, &new.name), change, new.allow_destructive).await
 }
 
-pub async fn change_broker(User { cluster, .. }: User, Json(new): Json<BrokerConfig>) -> Reply {
-    let changes = [change(new.config, new.value.as_deref())?];
+pub async fn change_broker(user: User, Json(new): Json<BrokerConfig>) -> Reply {
+    let change = change(new.config, new.value.as_deref())?;
     let name = new.id.map(|id| id.to_string()).unwrap_or_default();
-    cluster.admin().await?.alter_configs(new.id, ConfigResourceType::Broker, &name, &changes).await?;
+    alter(user, new.id, (ConfigResourceType::Broker, &name), change, new.allow_destructive).await
+}
+
+async fn alter(
+    user: User,
+    broker: Option<i32>,
+    (kind, name): (ConfigResourceType, &str),
+    change: ConfigChange,
+    allow_destructive: bool,
+) -> Reply {
+    let mut admin = user.cluster.admin().await?;
+    if !allow_destructive {
+        let wanted = Change::Configs { kind, name: name.to_owned(), changes: vec![change.clone()] };
+        forecast::refuse_if_destructive(wanted, &mut admin, user.name).await?;
+    }
+    admin.alter_configs(broker, kind, name, &[change]).await?;
     done()
 }
 

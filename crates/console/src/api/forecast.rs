@@ -1,11 +1,13 @@
-//! What a change would do. The pages ask before they send the change to its own route.
+//! What a change would do. The pages ask before they send the change to its own route, which refuses a destructive one.
 
 use std::collections::BTreeMap;
 
 use axum::Json;
+use axum::http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use vltava_admin::forecast::{self, Caller, Change};
+use vltava_admin::dry_run;
+use vltava_admin::forecast::{self, Caller, Change, Forecast};
 use vltava_client::Admin;
 use vltava_client::admin::ConfigResourceType;
 use vltava_security::sasl::ScramMechanism;
@@ -63,12 +65,32 @@ pub async fn read(user: User, Json(wanted): Json<Wanted>) -> Reply {
     Ok(Json(of(change, &mut admin, user.name).await))
 }
 
-/// `user` is `None` on a console without login.
 pub async fn of(change: Change, admin: &mut Admin, user: Option<String>) -> Value {
+    let forecast = ask(&change, admin, user).await;
+    json!({
+        "effects": forecast.warnings(),
+        "undo": forecast.undo_lines(&[]),
+        "gaps": forecast.gaps,
+        "is_destructive": forecast.harm().is_some(),
+    })
+}
+
+/// The error has a line for each effect, and a last one that names the choice which the request lacks.
+pub async fn refuse_if_destructive(change: Change, admin: &mut Admin, user: Option<String>) -> Result<(), Error> {
+    let forecast = ask(&change, admin, user).await;
+    let Some(harm) = forecast.harm() else { return Ok(()) };
+    // The choice would not help a change that the cluster rejects.
+    Box::pin(dry_run::validate(admin, &change)).await?;
+    let mut lines = forecast.warnings();
+    lines.push(format!("that {harm}, which needs allow_destructive; nothing was changed"));
+    Err(Error::new(StatusCode::PRECONDITION_REQUIRED, lines.join("\n")))
+}
+
+/// `user` is `None` on a console without login.
+async fn ask(change: &Change, admin: &mut Admin, user: Option<String>) -> Forecast {
     let principal = format!("User:{}", user.as_deref().unwrap_or("ANONYMOUS"));
     let caller = Caller { principal: Some(principal), client_id: CLIENT_ID.to_owned() };
-    let forecast = Box::pin(forecast::ask(admin, &[change], caller)).await;
-    json!({ "effects": forecast.warnings(), "undo": forecast.undo_lines(&[]), "gaps": forecast.gaps })
+    Box::pin(forecast::ask(admin, std::slice::from_ref(change), caller)).await
 }
 
 impl TryFrom<Wanted> for Change {

@@ -52,7 +52,7 @@ pub async fn preview(User { cluster, name: user, .. }: User, Json(wanted): Json<
         .await
         .map_err(|error| refusal(error, target))?;
     let basis = reset::basis(&mut admin, kind, &reset::new_offsets(&plan)).await.map_err(cause)?;
-    let forecast = forecast::of(Change::Reset { group: name, plan: plan.clone() }, &mut admin, user).await;
+    let forecast = forecast::of(Change::Reset { group: name, kind, plan: plan.clone() }, &mut admin, user).await;
     let rows = plan.into_iter().map(|((topic, partition), change)| {
         let (old, new, end) = (change.old.map(Long), Long(change.new), Long(change.end));
         json!({ "topic": topic, "partition": partition, "old": old, "new": new, "end": end })

@@ -4,13 +4,22 @@ use axum::Json;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use vltava_acl::{AclBinding, AclFilter, Operation, PatternType, Permission, ResourceType};
+use vltava_admin::forecast::Change;
 use vltava_client::ClientError;
 use vltava_client::admin::ScramChange;
 use vltava_security::sasl::{ScramMechanism, scram};
 
-use super::{Reply, done};
+use super::{Reply, done, forecast};
 use crate::Error;
 use crate::sessions::User;
+
+#[derive(Deserialize)]
+pub struct NewAcl {
+    #[serde(flatten)]
+    acl: Acl,
+    #[serde(default)]
+    allow_destructive: bool,
+}
 
 /// An ACL under Kafka's names.
 #[derive(Deserialize, Serialize)]
@@ -65,9 +74,13 @@ pub async fn acls(User { cluster, .. }: User) -> Reply {
     Ok(Json(json!({ "acls": acls, "operations": operations.collect::<Vec<_>>() })))
 }
 
-pub async fn create_acl(User { cluster, .. }: User, Json(acl): Json<Acl>) -> Reply {
-    let acls = [acl.try_into()?];
-    cluster.admin().await?.create_acls(&acls).await?.pop().ok_or(ClientError::Incomplete)??;
+pub async fn create_acl(user: User, Json(new): Json<NewAcl>) -> Reply {
+    let acl = AclBinding::try_from(new.acl)?;
+    let mut admin = user.cluster.admin().await?;
+    if !new.allow_destructive {
+        forecast::refuse_if_destructive(Change::AddAcl(acl.clone()), &mut admin, user.name).await?;
+    }
+    admin.create_acls(&[acl]).await?.pop().ok_or(ClientError::Incomplete)??;
     done()
 }
 

@@ -26,7 +26,7 @@ pub enum Refusal {
     #[error(
         "broker {0} lacks records that are only in tiered storage: {1}. Kafka cannot read them. To keep them, mirror \
          the cluster to one without tiered storage, and return that. To delete them, run `vltava configs set topic \
-         TOPIC remote.storage.enable=false remote.log.delete.on.disable=true`"
+         TOPIC remote.storage.enable=false remote.log.delete.on.disable=true --allow-destructive`"
     )]
     Tiered(BrokerId, String),
     #[error(

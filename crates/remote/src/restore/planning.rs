@@ -186,8 +186,8 @@ impl Restorer<'_> {
         let retention_ms = Some(config.retention_ms).filter(|ms| config.is_deleted && *ms >= 0)?;
         surveys.iter().any(|it| (0..clock::now().0 - retention_ms).contains(&it.first_timestamp)).then(|| {
             format!(
-                "retention.ms={retention_ms} deletes its oldest records as soon as they are restored; to keep them, \
-                 restore it with --config retention.ms=-1"
+                "retention.ms={retention_ms} {}; to keep them, restore it with --config retention.ms=-1",
+                Plan::EXPIRED
             )
         })
     }

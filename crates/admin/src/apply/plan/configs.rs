@@ -7,6 +7,7 @@ use vltava_metadata::configs::{ConfigDef, broker_config, group_config, split_lis
 use crate::apply::desired::{HIDDEN, Resource, Settings};
 use crate::apply::state::{Configs, is_transient};
 use crate::apply::step::{Alteration, Change, Stage, Step};
+use crate::forecast::removal;
 
 pub fn step(resource: &Resource, settings: &Settings, current: &Configs, is_cluster_unused: bool) -> Option<Step> {
     let (alterations, obstacle) = (alterations(resource, settings, current), missing_secret(settings, current));
@@ -14,10 +15,9 @@ pub fn step(resource: &Resource, settings: &Settings, current: &Configs, is_clus
         return None;
     }
     let is_topic = matches!(resource, Resource::Topic(_));
-    let removed = alterations.iter().find(|alteration| !is_topic && alteration.to.is_none());
     let changes = Vec::from_iter(alterations.iter().map(Alteration::change));
     let lost = current.levels.shortening(resource.source(), &changes).filter(|_| is_topic || !is_cluster_unused);
-    let danger = lost.or(removed.map(|removed| format!("deletes {}", removed.name)));
+    let danger = lost.or_else(|| removal(resource.source(), &changes));
     let is_hidden =
         |alteration: &Alteration| alteration.to.is_some() && current.own.get(&alteration.name) == Some(&None);
     let is_refresh = alterations.iter().all(is_hidden);

@@ -1,4 +1,4 @@
-//! Reads the offsets and sizes of logs, what the object store has, and a sample of records.
+//! Reads the offsets and sizes of logs, and a sample of records.
 
 use std::collections::BTreeMap;
 
@@ -10,16 +10,12 @@ use vltava_protocol::messages::FetchRequest;
 use vltava_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use vltava_protocol::{batch, make};
 
-use super::{Found, Round};
+use super::Round;
 use crate::forecast::Change;
 use crate::forecast::facts::{Facts, Log};
 use crate::forecast::levels::touches;
 use crate::lag::{FETCH_VERSION, MAX_TRAILING_MARKERS, MAX_UNCOMPRESSED_BYTES, PARTITION_FETCH_BYTES};
 use crate::progress::Offsets;
-use crate::retention::scale;
-use crate::rpc::Channel;
-use crate::tiering::restore::PointList;
-use crate::tiering::{self, Request, Status, TIERED_STORAGE};
 
 /// The offsets and the bytes of the sample in which the largest batch is looked for.
 const SIZE_SAMPLE: (i64, i32) = (1000, 4 << 20);
@@ -31,12 +27,6 @@ pub struct Answer {
     offsets: Vec<(Partition, i64, i64)>,
     sizes: Vec<(Partition, i64)>,
     gaps: Vec<String>,
-}
-
-#[derive(Default)]
-pub struct Store {
-    statuses: Vec<Status>,
-    old_points: Option<Found<usize>>,
 }
 
 /// `lookups` has the timestamps to ask for, by topic and leader.
@@ -90,22 +80,7 @@ async fn ask_leader(round: &Round<'_>, leader: i32, requests: Vec<Offsets>) -> A
     answer
 }
 
-/// Counts the backup points up to `horizon`, if there is one. Apache Kafka answers none of this.
-pub async fn ask_store(round: &Round<'_>, facts: &Facts, horizon: Option<i64>) -> Store {
-    if (facts.topics.is_empty() && horizon.is_none()) || !round.rights.allow(Operation::DescribeConfigs) {
-        return Store::default();
-    }
-    let statuses = tiering::status(round.admin.fork(), Some(facts.topics.keys().cloned().collect()));
-    let statuses = round.within("the object store", statuses).await.unwrap_or_default();
-    let directory = statuses.iter().find_map(|status| status.directory.clone());
-    let (Some(from), Some(_)) = (directory, horizon) else { return Store { statuses, old_points: None } };
-    let (mut channel, request) =
-        (Channel::new(round.admin.fork(), TIERED_STORAGE), Request::Points { from, at: horizon });
-    let listed = round.within("the backup points", channel.call::<PointList>(&request)).await;
-    Store { statuses, old_points: Some(listed.map(|list| list.earlier + list.points.len())) }
-}
-
-pub fn add(answers: Vec<Answer>, store: Store, facts: &mut Facts) {
+pub fn add(answers: Vec<Answer>, facts: &mut Facts) {
     for answer in answers {
         for ((topic, index), time, offset) in answer.offsets {
             if let Some(log) = log_of(facts, &topic, index) {
@@ -120,19 +95,9 @@ pub fn add(answers: Vec<Answer>, store: Store, facts: &mut Facts) {
         facts.gaps.extend(answer.gaps);
         facts.gaps.dedup();
     }
-    for tiered in store.statuses.iter().flat_map(|status| &status.partitions) {
-        if let Some(log) = log_of(facts, &tiered.topic, tiered.partition) {
-            // The records that are uploaded and still local count once.
-            let local = (tiered.high_watermark - tiered.local_log_start_offset).max(1);
-            let pending = (tiered.high_watermark - tiered.pending_offset).clamp(0, local);
-            log.bytes = Some(tiered.remote_bytes as i64 + scale(tiered.local_bytes as i64, pending, local));
-        }
-    }
-    facts.has_backup = store.statuses.iter().any(|it| it.backup.is_enabled && it.backup.age_ms.is_some());
-    facts.old_points = store.old_points.and_then(|points| facts.note(points));
 }
 
-fn log_of<'a>(facts: &'a mut Facts, topic: &str, index: i32) -> Option<&'a mut Log> {
+pub fn log_of<'a>(facts: &'a mut Facts, topic: &str, index: i32) -> Option<&'a mut Log> {
     facts.topics.get_mut(topic)?.logs.get_mut(&index)
 }
 

@@ -269,5 +269,9 @@ fn disk(id: i32, reserve_bytes: i64, directory: &Directory, facts: &Facts) -> Op
         ]));
     };
     let finding = Finding::new(severity, Check::Disks, problem, format!("Enlarge the disk. Or {}:", shrinking.effect));
-    Some(finding.with_command(["configs", "set", "topic"]).with_operands(shrinking.operands))
+    let mut command = vec!["configs", "set", "topic"];
+    if shrinking.is_destructive {
+        command.push("--allow-destructive");
+    }
+    Some(finding.with_command(command).with_operands(shrinking.operands))
 }

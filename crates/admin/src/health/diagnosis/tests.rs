@@ -352,7 +352,7 @@ fn disks_are_offline_full_or_nearly_full() {
           $ log-dirs --broker 2
         critical disks: log directory /data of broker 3 is offline
         warning disks: log directory /data of broker 1 is nearly full: 5.00 GiB of 100.00 GiB are free
-          $ configs set topic t retention.bytes=42949672960
+          $ configs set topic --allow-destructive t retention.bytes=42949672960
     "#]],
     );
 }

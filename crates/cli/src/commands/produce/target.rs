@@ -14,6 +14,7 @@ use vltava_types::ErrorCode;
 
 use super::{Produce, topic_configs};
 use crate::commands::Outcome;
+use crate::commands::expiry::Expiry;
 use crate::watchdog::Watchdog;
 use crate::writer::Writer;
 
@@ -45,6 +46,7 @@ struct Limits {
     is_compacted: bool,
     timestamp_before_max_ms: Option<i64>,
     timestamp_after_max_ms: Option<i64>,
+    expiry: Expiry,
 }
 
 impl<'a> Target<'a> {
@@ -58,7 +60,7 @@ impl<'a> Target<'a> {
         let found = common.target(settings)?.client().topics(Some(std::slice::from_ref(topic))).await;
         let found = found.with_context(|| format!("cannot write to {topic}"))?;
         let is_new = found.iter().any(|topic| topic.error_code == ErrorCode::UnknownTopicOrPartition.code());
-        let limits = if is_new { Limits::default() } else { Limits::read(arguments).await };
+        let limits = Limits::read(arguments).await.unwrap_or_default();
         let given = common.settings(settings)?;
         if !given.contains_key("buffer.memory") {
             let largest = limits.max_message_bytes.unwrap_or(0).min(MAX_BUFFER_BYTES);
@@ -97,8 +99,17 @@ impl<'a> Target<'a> {
         })
     }
 
-    /// Fails if the topic would reject the record.
+    /// Fails if the topic's retention would delete the record, unless that is allowed. Creates no topic.
+    pub fn check_expiry(&self, record: &ProducerRecord) -> Outcome {
+        match record.timestamp {
+            Some(timestamp) if !self.arguments.allow_destructive => self.limits.expiry.check(timestamp, clock::now()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails if the topic would reject the record, or delete it at once.
     pub async fn admit(&mut self, record: &ProducerRecord, producer: &Writer) -> Outcome {
+        self.check_expiry(record)?;
         self.provide_partition(record.partition.unwrap_or(0), producer).await?;
         if record.partition.is_none() && record.key.is_some() {
             self.may_grow = false;
@@ -124,8 +135,11 @@ impl<'a> Target<'a> {
             async || producer.partition_count(topic).await.map_err(|error| anyhow!("cannot write to {topic}: {error}"));
         let is_first = self.partitions == 0;
         self.partitions = count().await?;
-        if is_first && self.may_grow {
-            self.limits = Limits::read(self.arguments).await;
+        if is_first
+            && self.may_grow
+            && let Some(limits) = Limits::read(self.arguments).await
+        {
+            self.limits = limits;
         }
         if partition < self.partitions {
             return Ok(());
@@ -146,8 +160,8 @@ impl<'a> Target<'a> {
 }
 
 impl Limits {
-    async fn read(arguments: &Produce) -> Self {
-        Self::of(&topic_configs(arguments).await.unwrap_or_default())
+    async fn read(arguments: &Produce) -> Option<Self> {
+        Some(Self::of(&topic_configs(arguments).await?))
     }
 
     fn of(configs: &BTreeMap<String, String>) -> Self {
@@ -158,6 +172,7 @@ impl Limits {
             is_compacted: configs.get("cleanup.policy").is_some_and(|policy| policy.contains("compact")),
             timestamp_before_max_ms: bound("message.timestamp.before.max.ms"),
             timestamp_after_max_ms: bound("message.timestamp.after.max.ms"),
+            expiry: Expiry::of(configs),
         }
     }
 

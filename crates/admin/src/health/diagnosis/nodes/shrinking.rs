@@ -18,6 +18,8 @@ pub struct Shrinking {
     pub effect: String,
     /// Of `vltava configs set topic`.
     pub operands: [String; 2],
+    /// The command refuses without `--allow-destructive`.
+    pub is_destructive: bool,
 }
 
 /// Shrinks the topic that takes most of the directory, among those that can be shrunk and have `min_bytes` there.
@@ -69,7 +71,11 @@ fn halve(topic: &str, largest_replica_bytes: i64, config: &TopicConfig) -> Optio
         );
         (RETENTION_BYTES, effect)
     };
-    Some(Shrinking { effect, operands: [topic.to_owned(), format!("{setting}={limit}")] })
+    Some(Shrinking {
+        effect,
+        operands: [topic.to_owned(), format!("{setting}={limit}")],
+        is_destructive: !config.is_tiered,
+    })
 }
 
 fn compact(topic: &str, config: &TopicConfig) -> Option<Shrinking> {
@@ -80,7 +86,7 @@ fn compact(topic: &str, config: &TopicConfig) -> Option<Shrinking> {
          Then run `{}` with the same connection options. To compact it",
         undo(topic, MAX_LAG, config)?
     );
-    Some(Shrinking { effect, operands: [topic.to_owned(), format!("{MAX_LAG}={SHORT_LAG_MS}")] })
+    Some(Shrinking { effect, operands: [topic.to_owned(), format!("{MAX_LAG}={SHORT_LAG_MS}")], is_destructive: false })
 }
 
 /// Only a limit of zero deletes a partition's last segment. By convention, a topic whose name begins with an underscore
@@ -97,7 +103,7 @@ fn empty(topic: &str, bytes: i64, config: &TopicConfig) -> Option<Shrinking> {
         HumanBytes(bytes.unsigned_abs()),
         undo(topic, RETENTION_BYTES, config)?
     );
-    Some(Shrinking { effect, operands: [topic.to_owned(), format!("{RETENTION_BYTES}=0")] })
+    Some(Shrinking { effect, operands: [topic.to_owned(), format!("{RETENTION_BYTES}=0")], is_destructive: true })
 }
 
 /// The command that gives the topic its present setting back.
