@@ -172,12 +172,21 @@ pub const fn category_name(category: Category) -> &'static str {
     }
 }
 
-/// Escapes the characters that control a terminal, break a line or reorder it.
+/// Whether the character controls a terminal, breaks a line or reorders it.
+#[must_use]
+pub fn is_unprintable(character: char) -> bool {
+    let is_directional_mark = matches!(character, '\u{61c}' | '\u{200e}' | '\u{200f}');
+    character.is_control()
+        || is_directional_mark
+        || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Escapes every character that [`is_unprintable`].
 #[must_use]
 pub fn printable(text: &str) -> String {
     let mut printable = String::with_capacity(text.len());
     for character in text.chars() {
-        if character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
+        if is_unprintable(character) {
             printable.extend(character.escape_default());
         } else {
             printable.push(character);

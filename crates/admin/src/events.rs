@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use vltava_admin_messages::rpc::Service;
 use vltava_client::Admin;
 
-pub use vltava_admin_messages::events::{EVENTS, Filter, Page, Record, Request, printable, rounded_duration};
+pub use vltava_admin_messages::events::{
+    EVENTS, Filter, Page, Record, Request, is_unprintable, printable, rounded_duration,
+};
 
 use crate::every_node::{self, Call, Nodes, Question};
 use crate::rpc::Failure;

@@ -5,12 +5,14 @@ use std::fmt::Display;
 use vltava_client::{AdminError, ApiError};
 use vltava_types::ErrorCode;
 
+use crate::events::printable;
+
 /// A message that only describes a state names at most this many items.
 const MAX_NAMED: usize = 5;
 
 /// A failed request. A caller that must tell causes apart downcasts an `anyhow::Error` to this.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot {what}: {cause}{}", advice(.cause))]
+#[error("cannot {}: {}{}", printable(.what), printable(&.cause.to_string()), advice(.cause))]
 pub struct Failed {
     pub what: String,
     pub cause: AdminError,
@@ -35,10 +37,11 @@ impl Failures {
     }
 
     pub fn add(&mut self, item: impl Display, cause: impl Display) {
+        let item = printable(&item.to_string());
         let cause = cause.to_string();
         match self.items_by_cause.iter_mut().find(|(known, _)| *known == cause) {
-            Some((_, items)) => items.push(item.to_string()),
-            None => self.items_by_cause.push((cause, vec![item.to_string()])),
+            Some((_, items)) => items.push(item),
+            None => self.items_by_cause.push((cause, vec![item])),
         }
     }
 

@@ -147,6 +147,7 @@ impl Tool {
 
 /// Runs a tool and returns its exit code.
 pub async fn run(tool: Tool, arguments: &[String], console: &mut Console<'_>) -> u8 {
+    console.is_verbatim = true;
     let outcome = match tool {
         Tool::Topics => topics::run(arguments, console).await,
         Tool::ConsoleProducer => console_producer::run(None, arguments, console).await,

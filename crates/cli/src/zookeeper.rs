@@ -39,13 +39,7 @@ fn with_bootstrap_server(command_line: &[String]) -> Option<String> {
     if !words.iter().any(|word| is_option(word, "bootstrap-server")) {
         words.splice(position..position, ["--bootstrap-server", "localhost:9092"]);
     }
-    Some(words.into_iter().map(shell_quote).collect::<Vec<_>>().join(" "))
-}
-
-fn shell_quote(word: &str) -> String {
-    let is_plain =
-        !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.,:/=".contains(&byte));
-    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+    Some(vltava_admin::health::shell_words(&words))
 }
 
 #[cfg(test)]

@@ -107,7 +107,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> u8 {
     match outcome {
         Ok(()) => 0,
         Err(error) => {
-            let _ = console.complain(format_args!("vltava: {error:#}"));
+            let _ = console.complain_in_lines(format_args!("vltava: {error:#}"));
             1
         }
     }

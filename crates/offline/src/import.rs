@@ -74,12 +74,12 @@ pub fn run(arguments: &ImportArguments, console: &mut Console<'_>) -> anyhow::Re
     }
     if arguments.revert {
         let kept = import::revert(&config)?;
-        console.line(REVERTED)?;
+        console.text(format_args!("{REVERTED}\n"))?;
         for path in kept {
-            console.line(format_args!(
+            console.text(format_args!(
                 "What Vltava has written since the switch is kept in {path}. Remove it when you no longer need it.\n  \
                  vltava set-aside export {path}/TOPIC-PARTITION\nprints a partition's records. Unless Vltava was stopped \
-                 cleanly, the last ones may be only in the journal:\n  vltava set-aside export {path}",
+                 cleanly, the last ones may be only in the journal:\n  vltava set-aside export {path}\n",
                 path = path.display()
             ))?;
         }

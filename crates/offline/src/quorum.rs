@@ -92,19 +92,22 @@ fn recover(arguments: &RecoverArguments, console: &mut Console<'_>) -> anyhow::R
     let plan = node.plan(arguments.from.as_deref(), &lost_brokers)?;
     let node_id = node.config().node_id;
     console.text(report::summary(node_id, &plan).show(arguments.output, console.colours))?;
-    console.complain(format_args!("\nWhat may be missing:\n- {}\n", report::risks(node_id, &plan).join("\n- ")))?;
+    console.complain_in_lines(format_args!(
+        "\nWhat may be missing:\n- {}\n",
+        report::risks(node_id, &plan).join("\n- ")
+    ))?;
     let next_steps = if arguments.dry_run {
         report::AFTER_DRY_RUN.to_owned()
     } else {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         report::kept(runtime.block_on(node.recover(&plan))?) + &report::next_steps(node.config(), &plan)
     };
-    Ok(console.complain(next_steps)?)
+    Ok(console.complain_in_lines(next_steps)?)
 }
 
 fn rejoin(arguments: &NodeArguments, console: &mut Console<'_>) -> anyhow::Result<()> {
     let node = arguments.lock()?;
     node.complete_interrupted()?;
     let kept = report::kept(node.rejoin()?);
-    Ok(console.line(format_args!("{kept}Start this node after the recovered one. It keeps its partitions."))?)
+    Ok(console.text(format_args!("{kept}Start this node after the recovered one. It keeps its partitions.\n"))?)
 }

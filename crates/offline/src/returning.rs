@@ -88,10 +88,10 @@ fn convert(
     let directories = arguments.lock()?;
     let properties = output.path(directories.config())?;
     print(&block_on(returning::run(directories, release, output))?, console)?;
-    Ok(console.line(format_args!(
+    Ok(console.text(format_args!(
         "Every node's directories are Kafka's. On this node, start Kafka {release} with\n  kafka-server-start.sh {}\n\
          Until Kafka has started, --undo on all nodes gives them back. Afterwards you may remove \
-         vltava-returned-*-stray from each, while Kafka is stopped.",
+         vltava-returned-*-stray from each, while Kafka is stopped.\n",
         properties.display()
     ))?)
 }

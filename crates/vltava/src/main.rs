@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use vltava_cli::console::Console;
+use vltava_cli::console::{Console, printable_lines};
 use vltava_cli::{commands, kafka};
 use vltava_connect_commands as connect;
 use vltava_image::health::{self, HealthArguments};
@@ -169,7 +169,7 @@ fn exit_code(outcome: anyhow::Result<()>) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             // Print plain text instead of a log line, because a user who started the program by hand reads this first.
-            logging::print(format_args!("vltava: {error:#}"));
+            logging::print(printable_lines(&format!("vltava: {error:#}")));
             ExitCode::FAILURE
         }
     }

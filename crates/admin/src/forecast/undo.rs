@@ -8,7 +8,6 @@ use vltava_client::admin::{ConfigChange, ConfigResourceType, Partition, QuotaEnt
 use super::Change;
 use super::facts::Facts;
 use crate::apply::HIDDEN;
-use crate::events::printable;
 use crate::health::shell_words;
 use crate::progress::OffsetKind;
 
@@ -35,7 +34,7 @@ impl Command {
         } else {
             [self.operands.clone(), options].concat()
         };
-        printable(&format!("vltava {} {}", self.name, shell_words(&words)))
+        format!("vltava {} {}", self.name, shell_words(&words))
     }
 }
 

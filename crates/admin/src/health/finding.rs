@@ -2,6 +2,7 @@
 
 use super::facts::Check;
 use super::production::Item;
+use crate::events::is_unprintable;
 use crate::remedies::Remedy;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,13 +96,29 @@ pub(super) fn command_line(mut words: Vec<String>, connection: &[String]) -> Str
     format!("vltava {}", shell_words(&words))
 }
 
-/// The words as a POSIX shell reads them.
-pub(crate) fn shell_words(words: &[String]) -> String {
-    let is_plain =
-        |word: &str| !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_.,:=/".contains(c));
-    let quote =
-        |word: &String| if is_plain(word) { word.clone() } else { format!("'{}'", word.replace('\'', r"'\''")) };
-    words.iter().map(quote).collect::<Vec<_>>().join(" ")
+/// The words as a POSIX shell reads them, in printable characters.
+pub fn shell_words(words: &[impl AsRef<str>]) -> String {
+    Vec::from_iter(words.iter().map(|word| shell_word(word.as_ref()))).join(" ")
+}
+
+fn shell_word(word: &str) -> String {
+    if !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_.,:=/".contains(c)) {
+        return word.to_owned();
+    }
+    // No argument can hold a NUL. A shell would cut the word there, and the command would act on another name.
+    let word = word.replace('\0', r"\0");
+    if !word.contains(is_unprintable) {
+        return format!("'{}'", word.replace('\'', r"'\''"));
+    }
+    let mut escaped = String::new();
+    for character in word.chars() {
+        if is_unprintable(character) || matches!(character, '\'' | '\\' | '!') {
+            escaped.extend(character.to_string().bytes().map(|byte| format!("\\{byte:03o}")));
+        } else {
+            escaped.push(character);
+        }
+    }
+    format!("$'{escaped}'")
 }
 
 #[cfg(test)]
@@ -111,6 +128,11 @@ mod tests {
     fn check(words: &[&str]) -> String {
         let finding = Finding::warning(Check::Quorum, "", "").with_command(words);
         finding.command_line(&["--bootstrap-server", "a:1", "--command-config", "my file"].map(str::to_owned)).unwrap()
+    }
+
+    #[test]
+    fn unprintable_characters_are_escaped_for_the_shell() {
+        assert_eq!(super::shell_words(&["a\n1'\u{202e}ž", "a\0b"]), r"$'a\0121\047\342\200\256ž' 'a\0b'");
     }
 
     #[test]

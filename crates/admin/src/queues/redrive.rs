@@ -26,6 +26,7 @@ use vltava_client::{Admin, ConsumerRecord, ProducerRecord};
 
 use super::settings::{self, DEAD_LETTER_TOPIC, ISOLATION_LEVEL};
 use crate::Notices;
+use crate::health::shell_words;
 use crate::place::Place;
 pub use clients::Clients;
 use destinations::Destinations;
@@ -281,7 +282,7 @@ impl Redrive<'_> {
                 let cause = format!(
                     "Apache Kafka wrote it with only an offset, which has another record if the topic was recreated. If \
                      it was not, run `vltava configs set group {} {TRUST_OFFSETS}=true`",
-                    self.request.queue
+                    shell_words(&[&self.request.queue])
                 );
                 self.fail(&letter, &cause, notices)?
             } else {

@@ -11,6 +11,7 @@ use vltava_types::ErrorCode;
 
 use crate::Notices;
 use crate::failures::cannot;
+use crate::health::shell_words;
 pub(super) use crate::lookup::topic_exists;
 use crate::place::Place;
 use crate::topics;
@@ -76,9 +77,10 @@ impl Settings {
         let pairs =
             inherited.iter().map(|it| format!("{}={}", it.name, it.value.as_ref().map_or("", |value| value.as_str())));
         Ok(notices.notice(format!(
-            "warning: {queue} inherits settings that its name had before: {}; `vltava configs unset group {queue} {names}` \
+            "warning: {queue} inherits settings that its name had before: {}; `vltava configs unset group {} {names}` \
              removes them",
-            Vec::from_iter(pairs).join(", ")
+            Vec::from_iter(pairs).join(", "),
+            shell_words(&[queue])
         ))?)
     }
 

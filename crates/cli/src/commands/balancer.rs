@@ -76,10 +76,10 @@ async fn status(common: &Listing, console: &mut Console<'_>) -> Outcome {
     let status = Client::new(common.admin(console).await?).ask(&Request::Describe).await?;
     match common.output {
         Format::Table => console.text(overview(&status, &common.selection, console.colours)?)?,
-        Format::Json => console.line(serde_json::to_string_pretty(&status)?)?,
+        Format::Json => console.text(serde_json::to_string_pretty(&status)? + "\n")?,
         Format::Yaml => {
             for (name, value) in json!(status).as_object().into_iter().flatten() {
-                console.line(format_args!("{name}: {}", yaml_value(value)))?;
+                console.text(format_args!("{name}: {}\n", yaml_value(value)))?;
             }
         }
     }

@@ -96,14 +96,14 @@ pub async fn run(Arguments { topic, common }: Arguments, console: &mut Console<'
     let text = |columns, clients: &[&Client], colours| report(columns, clients).show(common.output, colours);
     if common.output == Format::Table {
         console.text(text(RATES, &clients, console.colours))?;
-        console.line("\nSince the brokers started:")?;
+        console.text("\nSince the brokers started:\n")?;
         if !common.selection.sorts() {
             clients.sort_by(|one, other| Client::by_total_noise(one, other));
         }
         console.text(text(TOTALS, &clients, console.colours))?;
         clients.retain(|client| !client.racks.is_empty());
         if !clients.is_empty() {
-            console.line("\nConsumers with client.rack:")?;
+            console.text("\nConsumers with client.rack:\n")?;
             console.text(text(RACKS, &clients, console.colours))?;
         }
     } else {

@@ -166,11 +166,9 @@ impl Consume {
         Ok(settings)
     }
 
-    fn output(&self, colours: bool) -> Output {
-        match self.format.clone().or_else(|| self.values.then(Template::values)) {
-            Some(template) => Output::Template(template),
-            None => Output::new(self.common.output, &self.topics, colours),
-        }
+    fn output(&self, console: &Console<'_>) -> Output {
+        let template = self.format.clone().or_else(|| self.values.then(Template::values));
+        Output::new(template, self.common.output, &self.topics, console)
     }
 }
 
@@ -214,7 +212,7 @@ async fn show(
     let mut interrupt = signal(SignalKind::interrupt())?;
     // A member must commit and leave. Any other read dies of the signal, so that it does not pass for complete.
     let mut signals = arguments.group.is_some().then(Signals::new).transpose()?;
-    let output = arguments.output(console.colours);
+    let output = arguments.output(console);
     let mut decoder = Decoder::new(arguments);
     let is_endless = arguments.is_endless();
     let mut remaining = arguments.max.unwrap_or(u64::MAX);

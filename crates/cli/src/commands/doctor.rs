@@ -6,6 +6,7 @@ use std::time::Duration;
 use anstyle::{AnsiColor, Style};
 use clap::Args;
 use serde_json::json;
+use vltava_admin::events::printable;
 use vltava_admin::health::{self, Item, Severity, Verdict};
 use vltava_admin::remedies::Remedy;
 use vltava_admin::units::Unit;
@@ -96,8 +97,6 @@ fn report(items: &[Item], verdict: &Verdict, connection: &[String]) -> Report {
 }
 
 fn text(items: &[Item], connection: &[String], colours: bool) -> String {
-    // Names come from the cluster's clients, and must not move the cursor of a terminal.
-    let plain = |text: &str| text.replace(char::is_control, "\u{fffd}");
     // One outage prevents many checks. They share an entry.
     let mut entries: Vec<(&Item, String)> = vec![];
     for item in items {
@@ -118,12 +117,12 @@ fn text(items: &[Item], connection: &[String], colours: bool) -> String {
             Some(Severity::Unknown | Severity::Note) => Style::new().bold(),
             None => AnsiColor::Green.on_default(),
         };
-        let _ = writeln!(text, "{style}{:<8}{style:#}  {checks}: {}", label(item), plain(&item.text));
+        let _ = writeln!(text, "{style}{:<8}{style:#}  {checks}: {}", label(item), printable(&item.text));
         if item.severity.is_some() {
-            let _ = writeln!(text, "          {}", plain(&item.fix));
+            let _ = writeln!(text, "          {}", printable(&item.fix));
         }
         for command in item.command_lines(connection) {
-            let _ = writeln!(text, "          $ {}", plain(&command));
+            let _ = writeln!(text, "          $ {}", printable(&command));
         }
     }
     text

@@ -117,7 +117,7 @@ pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
             .complain(format_args!("note: these are the latest {limit}; for earlier ones use --until or --limit"))?;
     }
     for (category, until_ms) in &timeline.dropped_until_ms {
-        let (category, until) = (printable(category), shown(*until_ms, &layout.zone));
+        let until = shown(*until_ms, &layout.zone);
         console.complain(format_args!("note: {category} events up to {until} were dropped to make room"))?;
     }
     let mut missing = warn_of_missing(&timeline, &BTreeSet::new(), console)?;
@@ -147,7 +147,7 @@ fn warn_of_missing(
     console: &mut Console<'_>,
 ) -> anyhow::Result<BTreeSet<i32>> {
     for (id, reason) in timeline.missing.iter().filter(|(id, _)| !known.contains(*id)) {
-        console.complain(format_args!("warning: the events of node {id} are missing: {}", printable(reason)))?;
+        console.complain(format_args!("warning: the events of node {id} are missing: {reason}"))?;
     }
     Ok(timeline.missing.keys().copied().collect())
 }
@@ -168,12 +168,12 @@ impl Layout {
                     let style =
                         if event.is_warning && console.colours { AnsiColor::Red.on_default() } else { Style::new() };
                     let row = self.row(&shown(event.time_ms, &self.zone), &node, &kind, &event.text());
-                    console.line(format_args!("{style}{row}{style:#}"))?;
+                    console.text(format_args!("{style}{row}{style:#}\n"))?;
                 }
             }
             Format::Json if self.is_following => {
                 for event in events {
-                    console.line(Value::from_iter(COLUMNS.into_iter().zip(values(event))))?;
+                    console.text(format_args!("{}\n", Value::from_iter(COLUMNS.into_iter().zip(values(event)))))?;
                 }
             }
             Format::Yaml if self.is_following && events.is_empty() => {}
@@ -199,8 +199,8 @@ fn values(event: &Record) -> Vec<Value> {
         json!(event.brokers),
         json!(event.topics.iter().collect::<BTreeMap<_, _>>()),
         json!(event.omitted_topics),
-        json!(event.group.as_deref().map(printable)),
-        json!(event.transactional_id.as_deref().map(printable)),
+        json!(event.group),
+        json!(event.transactional_id),
         json!(event.details),
         json!(event.omitted_before),
     ]

@@ -7,7 +7,6 @@ use clap::Subcommand;
 use indicatif::HumanDuration;
 use jiff::Timestamp;
 use serde_json::{Value, json};
-use vltava_admin::events::printable;
 use vltava_admin::failures::some_of;
 use vltava_admin::forecast::Change;
 use vltava_admin::groups::overview::{self, Reader};
@@ -151,15 +150,15 @@ pub(super) async fn explain(admin: &mut Admin, group: &str, common: &Common, con
     admin.restart_time_limit();
     let explanation = Box::pin(rebalances::explain(admin, group)).await;
     for problem in &explanation.problems {
-        console.complain(format_args!("\n{problem}"))?;
+        console.complain_in_lines(format_args!("\n{problem}"))?;
     }
     let mut report = Report::new(&["time (utc)", "event"]);
     for event in &explanation.events {
         let time = Timestamp::from_second(event.time_ms / 1000).ok().map(|time| time.to_string());
-        report.push(vec![json!(time), json!(printable(&event.message))]);
+        report.push(vec![json!(time), json!(event.message)]);
     }
     if !report.is_empty() {
-        console.complain(format_args!("\n{}", report.show(Format::Table, false).trim_end()))?;
+        console.complain_in_lines(format_args!("\n{}", report.show(Format::Table, false).trim_end()))?;
     }
     if !explanation.silent_nodes.is_empty() {
         console.complain(format_args!(

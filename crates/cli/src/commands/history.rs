@@ -8,7 +8,6 @@ use anyhow::ensure;
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
 use serde_json::json;
-use vltava_admin::events::printable;
 use vltava_admin::history::metrics::{self, Metric};
 use vltava_admin::history::{Filter, History, Query, Reader, Series};
 use vltava_host::clock;
@@ -131,10 +130,9 @@ pub async fn run(Arguments { since, until, view, limit, common }: Arguments, con
         console.complain("note: nothing of this was recorded earlier in the period")?;
     }
     for sentence in &history.left_out {
-        console.complain(format_args!("note: {}", printable(sentence)))?;
+        console.complain(format_args!("note: {sentence}"))?;
     }
     for (id, reason) in &history.missing {
-        let reason = printable(reason);
         console.complain(format_args!("warning: the history of node {id} is missing, also from the sums: {reason}"))?;
     }
     Ok(())

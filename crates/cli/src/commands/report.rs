@@ -1,15 +1,12 @@
 //! What a command found, shown as a table, as JSON or as YAML.
 
 mod selection;
+mod table;
 
 use std::fmt::Write as _;
 
-use anstyle::{AnsiColor, Style};
 use clap::ValueEnum;
 use serde_json::Value;
-use tabled::builder::Builder;
-use tabled::settings::object::{Columns, Rows};
-use tabled::settings::{Alignment, Color, Padding, Style as Borders};
 use vltava_admin::units::Unit;
 
 pub use selection::Selection;
@@ -67,7 +64,7 @@ impl Report {
     #[must_use]
     pub fn show(&self, format: Format, colours: bool) -> String {
         match format {
-            Format::Table => self.table(colours),
+            Format::Table => table::draw(self, colours),
             Format::Json => self.json(),
             Format::Yaml => self.yaml(),
         }
@@ -82,31 +79,6 @@ impl Report {
         let (name, value) = (self.columns[column], &row[column]);
         let with_unit = || Some(unit(name)?.show(value.as_u64()?));
         (self.text)(name, row).or_else(with_unit).unwrap_or_else(|| cell(value))
-    }
-
-    fn table(&self, colours: bool) -> String {
-        let mut builder = Builder::new();
-        builder.push_record(self.columns.iter().map(|name| heading(name).to_uppercase().replace('_', " ")));
-        for row in &self.rows {
-            builder.push_record((0..row.len()).map(|column| self.text_of(row, column)));
-        }
-        let mut table = builder.build();
-        table.with(Borders::empty()).with(Padding::new(0, 2, 0, 0));
-        let colour = |style: Style| Color::new(style.to_string(), format!("{style:#}"));
-        if colours {
-            table.modify(Rows::first(), colour(Style::new().bold()));
-        }
-        for (column, name) in self.columns.iter().enumerate() {
-            if self.rows.iter().all(|row| row[column].is_number() || row[column].is_null()) {
-                table.modify(Columns::one(column), Alignment::right());
-            }
-            for (index, row) in self.rows.iter().enumerate() {
-                if colours && (self.alarm)(name, &row[column]) {
-                    table.modify((index + 1, column), colour(AnsiColor::Red.on_default()));
-                }
-            }
-        }
-        table.to_string().lines().flat_map(|line| [line.trim_end(), "\n"]).collect()
     }
 
     fn json(&self) -> String {
@@ -223,6 +195,23 @@ mod tests {
         "#]]
         .assert_eq(&report().show(Format::Yaml, true));
         assert_eq!(Report::new(&["a"]).show(Format::Yaml, false), "[]\n");
+    }
+
+    #[test]
+    fn a_table_escapes_what_would_control_a_terminal() {
+        let mut report = Report::new(&["group", "lag"]);
+        report.push(vec![json!("a\n\u{1b}[2J\u{200f}"), json!(1)]);
+        assert_eq!(report.show(Format::Table, false).lines().nth(1), Some(r"a\n\u{1b}[2J\u{200f}    1"));
+    }
+
+    #[test]
+    fn a_long_cell_widens_only_its_own_row_and_only_a_name_is_cut() {
+        let long = "ž".repeat(30_000);
+        let mut report = Report::new(&["group", "value", "lag"]);
+        report.push(vec![json!(long), json!(long), json!(1)]);
+        report.push(vec![json!("g"), json!("v"), json!(2)]);
+        let expected = format!("GROUP  VALUE  LAG\n{}…  {long}    1\ng      v        2\n", "ž".repeat(255));
+        assert_eq!(report.show(Format::Table, false), expected);
     }
 
     #[test]

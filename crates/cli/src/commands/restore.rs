@@ -102,7 +102,6 @@ pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
         common.show(&report(&restored.partitions), console)?;
     }
     for (group, count) in restored.groups {
-        let group = group.escape_debug();
         match count {
             _ if arguments.dry_run => console.complain(format_args!("group {group}: {count} saved position(s)"))?,
             0 => console.complain(format_args!("group {group}: keeps the positions that it has here"))?,

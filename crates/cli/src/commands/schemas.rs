@@ -2,6 +2,8 @@
 
 mod file;
 
+use std::io::Write as _;
+
 use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand};
 use futures::{StreamExt as _, stream};
@@ -14,7 +16,7 @@ use vltava_schema_client::{Client, Error, Registered, Version};
 use super::registry::Registry;
 use super::report::{Format, Report, Selection};
 use super::{Common, Outcome};
-use crate::console::Console;
+use crate::console::{Console, printable_lines};
 use crate::failures::together;
 use file::SchemaFile;
 
@@ -200,7 +202,8 @@ async fn get(Get { subject, version, id, deleted, connection }: Get, console: &m
         return connection.show(&[COLUMNS, &["references", "schema"]].concat(), cells, console);
     }
     let text = vltava_schema::Json::parse(&definition.text).map_or(definition.text, |json| json.pretty());
-    Ok(console.text(format!("{}\n", text.trim_end()))?)
+    let text = if console.is_terminal { printable_lines(&text.replace("\r\n", "\n")) } else { text };
+    Ok(writeln!(console.out, "{}", text.trim_end())?)
 }
 
 async fn register(Candidate { subject, file, normalize, connection }: Candidate, console: &mut Console<'_>) -> Outcome {

@@ -3,6 +3,7 @@
 use anyhow::{bail, ensure};
 use clap::Subcommand;
 use serde_json::json;
+use vltava_admin::events::printable;
 use vltava_admin::probe::Probe;
 use vltava_client::admin::TransactionFilter;
 use vltava_client::{Admin, AdminError, ApiError};
@@ -99,7 +100,7 @@ async fn describe(admin: &mut Admin, id: &str) -> anyhow::Result<Report> {
 async fn abort(admin: &mut Admin, id: &str, console: &mut Console<'_>) -> anyhow::Result<Report> {
     let (_, transaction) = look_up(admin, id).await?;
     let state = transaction.transaction_state.as_str();
-    ensure!(state == "Ongoing", "{id} has no transaction to abort: its state is {state}");
+    ensure!(state == "Ongoing", "{} has no transaction to abort: its state is {state}", printable(id));
     let topics = transaction.topics.iter();
     let partitions = topics.flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic.to_string(), *index)));
     let partitions = Vec::from_iter(partitions);
@@ -114,7 +115,7 @@ async fn look_up(admin: &mut Admin, id: &str) -> anyhow::Result<(i32, Transactio
     match admin.describe_transaction(id).await {
         Ok((coordinator, state)) => Ok((coordinator.id, state)),
         Err(AdminError::Api(ApiError { code: ErrorCode::TransactionalIdNotFound, .. })) => {
-            bail!("transactional id {id} does not exist; see `vltava transactions list`")
+            bail!("transactional id {} does not exist; see `vltava transactions list`", printable(id))
         }
         Err(error) => Err(cannot(format!("describe {id}"))(error)),
     }

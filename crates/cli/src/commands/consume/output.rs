@@ -3,6 +3,7 @@
 use anstyle::{AnsiColor, Style};
 use bytes::Bytes;
 use serde_json::{Value, json};
+use vltava_admin::events::printable;
 use vltava_admin::records::decoding::Decoded;
 use vltava_client::ConsumerRecord;
 use vltava_schema::wire::SchemaId;
@@ -11,8 +12,15 @@ use super::encoding::{hex, iso_8601};
 use super::schemas::Contents;
 use super::template::Template;
 use crate::commands::report::{Format, yaml_value};
+use crate::console::{Console, printable_lines};
 
-pub enum Output {
+pub struct Output {
+    layout: Layout,
+    /// A terminal gets no unprintable character of a record, in any layout.
+    is_terminal: bool,
+}
+
+enum Layout {
     /// The topic's column is left out if its width is `None`.
     Table {
         topic_width: Option<usize>,
@@ -24,28 +32,32 @@ pub enum Output {
 }
 
 impl Output {
-    pub fn new(format: Format, topics: &[String], colours: bool) -> Self {
-        match format {
-            Format::Table => {
-                Self::Table { topic_width: topics.iter().map(String::len).max().filter(|_| topics.len() > 1), colours }
+    pub fn new(template: Option<Template>, format: Format, topics: &[String], console: &Console<'_>) -> Self {
+        let layout = match (template, format) {
+            (Some(template), _) => Layout::Template(template),
+            (None, Format::Table) => {
+                let topic_width = if topics.len() > 1 { topics.iter().map(String::len).max() } else { None };
+                Layout::Table { topic_width, colours: console.colours }
             }
-            Format::Json => Self::Json,
-            Format::Yaml => Self::Yaml,
-        }
+            (None, Format::Json) => Layout::Json,
+            (None, Format::Yaml) => Layout::Yaml,
+        };
+        Self { layout, is_terminal: console.is_terminal }
     }
 
     pub fn write(&self, record: &ConsumerRecord, contents: &Contents, out: &mut Vec<u8>) {
-        let line = match self {
-            Self::Template(template) => return template.write(&contents.apply(record), out),
-            Self::Table { topic_width, colours } => row(&contents.apply(record), *topic_width, *colours),
-            Self::Json => {
+        let document = |text: String| if self.is_terminal { printable_lines(&text) } else { text };
+        let line = match &self.layout {
+            Layout::Template(template) => return template.write(&contents.apply(record), self.is_terminal, out),
+            Layout::Table { topic_width, colours } => row(&contents.apply(record), *topic_width, *colours),
+            Layout::Json => {
                 let fields: Vec<_> =
                     fields(record, contents).map(|(name, value)| format!("\"{name}\": {value}")).collect();
-                format!("{{{}}}", fields.join(", "))
+                document(format!("{{{}}}", fields.join(", ")))
             }
-            Self::Yaml => {
+            Layout::Yaml => {
                 let fields = fields(record, contents).map(|(name, value)| format!("{name}: {}", yaml_value(&value)));
-                format!("- {}", fields.collect::<Vec<_>>().join("\n  "))
+                document(format!("- {}", fields.collect::<Vec<_>>().join("\n  ")))
             }
         };
         out.extend(line.as_bytes());
@@ -120,7 +132,7 @@ fn encoding(bytes: &Bytes) -> String {
 
 /// As [`text`], without what would move the cursor of a terminal.
 fn plain(bytes: &Bytes) -> String {
-    text(bytes).replace(char::is_control, "\u{fffd}")
+    printable(&text(bytes))
 }
 
 #[cfg(test)]
@@ -148,17 +160,18 @@ pub(super) mod tests {
     fn check(format: Format, topics: &[&str], expected: Expect) {
         let topics: Vec<String> = topics.iter().map(ToString::to_string).collect();
         let mut out = vec![];
-        Output::new(format, &topics, false).write(&record(), &Contents::default(), &mut out);
+        let output = Output::new(None, format, &topics, &Console::into_buffers(&mut vec![], &mut vec![]));
+        output.write(&record(), &Contents::default(), &mut out);
         expected.assert_eq(String::from_utf8(out).unwrap().trim_end());
     }
 
     #[test]
     fn records_are_shown_in_each_format() {
-        check(Format::Table, &["t"], expect!["2:7        2023-11-14T22:13:20.123Z  0xff01  a�[31m  h=(null)"]);
+        check(Format::Table, &["t"], expect![r"2:7        2023-11-14T22:13:20.123Z  0xff01  a\u{1b}[31m  h=(null)"]);
         check(
             Format::Table,
             &["t", "abc"],
-            expect!["t    2:7        2023-11-14T22:13:20.123Z  0xff01  a�[31m  h=(null)"],
+            expect![r"t    2:7        2023-11-14T22:13:20.123Z  0xff01  a\u{1b}[31m  h=(null)"],
         );
         check(
             Format::Json,

@@ -54,7 +54,7 @@ async fn show(
     mut timer: ProgressTimer<'_>,
     console: &mut Console<'_>,
 ) -> Outcome {
-    let (output, mut decoder) = (arguments.output(console.colours), Decoder::new(arguments));
+    let (output, mut decoder) = (arguments.output(console), Decoder::new(arguments));
     let mut remaining = arguments.max.and_then(|max| max.try_into().ok()).unwrap_or(usize::MAX);
     while remaining > 0 {
         for failure in consumer.commit().await.err().into_iter().flat_map(|error| error.failures) {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use vltava_client::ConsumerRecord;
 
 use super::encoding::{hex, iso_8601};
+use crate::console::printable_lines;
 
 pub const HELP: &str = r"Placeholders of --format:
   %v, %s  value           %V, %S  its length, or -1 for null    %R  the same in 4 bytes
@@ -66,8 +67,10 @@ impl Template {
         Ok(Self(parts))
     }
 
-    pub fn write(&self, record: &ConsumerRecord, out: &mut Vec<u8>) {
+    /// For a terminal, it escapes the record's data, but not the format's own bytes.
+    pub fn write(&self, record: &ConsumerRecord, is_terminal: bool, out: &mut Vec<u8>) {
         for part in &self.0 {
+            let start = out.len();
             match *part {
                 Part::Byte(byte) => out.push(byte),
                 Part::Topic => out.extend(record.topic.as_bytes()),
@@ -83,6 +86,10 @@ impl Template {
                 Part::BinaryValueLength => out.extend(length(record.value.as_ref()).to_be_bytes()),
                 Part::Headers => write_headers(record, out),
                 Part::HeaderCount => write_number(record.headers.len() as i64, out),
+            }
+            if is_terminal && !matches!(part, Part::Byte(_)) {
+                let data = out.split_off(start);
+                out.extend(printable_lines(&String::from_utf8_lossy(&data)).as_bytes());
             }
         }
     }
@@ -185,7 +192,7 @@ mod tests {
     fn check(format: &str, expected: Expect) {
         let written = Template::parse(format).map(|template| {
             let mut out = vec![];
-            template.write(&record(), &mut out);
+            template.write(&record(), false, &mut out);
             out.escape_ascii().to_string()
         });
         expected.assert_eq(&written.unwrap_or_else(|error| error));

@@ -67,10 +67,10 @@ pub async fn run(Arguments { topic, common }: Arguments, console: &mut Console<'
                 console.text(format!("\n{name}:{content}"))?;
             }
         }
-        Format::Json => console.line(serde_json::to_string_pretty(&Value::from_iter(fields))?)?,
+        Format::Json => console.text(serde_json::to_string_pretty(&Value::from_iter(fields))? + "\n")?,
         Format::Yaml => {
             for (name, value) in fields {
-                console.line(format_args!("{name}: {}", yaml_value(&value)))?;
+                console.text(format_args!("{name}: {}\n", yaml_value(&value)))?;
             }
         }
     }
