@@ -28,6 +28,7 @@ pub mod settings_file;
 mod signals;
 pub mod text_file;
 mod time_limit;
+mod unwritten;
 mod watchdog;
 mod writer;
 pub mod zookeeper;

@@ -1,11 +1,12 @@
 //! `vltava consume`: shows records.
 //!
-//! [`bounds`] asks the cluster for the [`range`] of each partition, and [`output`] turns the records in it into bytes.
+//! [`bounds`] asks the cluster for the [`range`] of each partition, and [`printer`] writes the records in it.
 
 mod bounds;
 pub(super) mod encoding;
 mod last;
 mod output;
+mod printer;
 mod progress;
 mod queue;
 mod range;
@@ -13,7 +14,6 @@ mod schemas;
 mod template;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write as _;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
@@ -21,7 +21,7 @@ use clap::Args;
 use futures::future::OptionFuture;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::timeout;
-use vltava_client::{Consumer, Settings, Start, TopicPartition};
+use vltava_client::{Consumer, Settings, TopicPartition};
 
 use super::stall::{CLOSE_LIMIT, Transfer};
 use super::{Common, Outcome};
@@ -30,15 +30,13 @@ use crate::failures::together;
 use crate::place::{Place, place};
 use crate::signals::Signals;
 use output::Output;
+use printer::Printer;
 use progress::ProgressTimer;
-use range::{Range, Verdict};
-use schemas::{Decoder, SchemaOptions};
+use range::Range;
+use schemas::SchemaOptions;
 use template::Template;
 
 const POLL_TIMEOUT: Duration = Duration::from_millis(200);
-
-/// Decoded records can be far larger than the fetch that held them.
-const MAX_BUFFERED_BYTES: usize = 1 << 20;
 
 /// The search for the last records keeps this many offsets of a partition in memory.
 const MAX_LAST: i64 = 1_000_000;
@@ -69,7 +67,7 @@ pub struct Consume {
     /// Stop after this many records.
     #[arg(short = 'n', long)]
     max: Option<u64>,
-    /// Read as a member of this group, and commit its offsets. Runs until Ctrl-C.
+    /// Read as a member of this group, and commit the records that have been written. Runs until Ctrl-C.
     #[arg(short, long, conflicts_with_all = ["partition", "follow"])]
     group: Option<String>,
     /// Take records from this queue (share group), and accept each once it is printed. Runs until Ctrl-C. A queue that
@@ -155,6 +153,9 @@ impl Consume {
         let mut settings = self.common.client_settings(&self.settings)?;
         if let Some(group) = &self.group {
             settings.set("group.id", group.clone());
+        } else {
+            // An application's properties file names its group, whose offsets must not move.
+            settings.set("enable.auto.commit", "false");
         }
         // Also when retention deletes the next record: `latest` would skip all that remain.
         let is_new_only = self.group.is_some() && self.from == Place::LATEST;
@@ -212,12 +213,10 @@ async fn show(
     let mut interrupt = signal(SignalKind::interrupt())?;
     // A member must commit and leave. Any other read dies of the signal, so that it does not pass for complete.
     let mut signals = arguments.group.is_some().then(Signals::new).transpose()?;
-    let output = arguments.output(console);
-    let mut decoder = Decoder::new(arguments);
+    let mut printer = Printer::new(arguments, console);
     let is_endless = arguments.is_endless();
-    let mut remaining = arguments.max.unwrap_or(u64::MAX);
     pause_finished(consumer, &mut ranges);
-    while remaining > 0 && (is_endless || !ranges.is_empty()) {
+    while printer.wants_more() && (is_endless || !ranges.is_empty()) {
         let positions = consumer.positions();
         let records = tokio::select! {
             biased;
@@ -232,37 +231,11 @@ async fn show(
         // With `--follow`, successful fetches without records count as progress.
         let has_progressed =
             !records.is_empty() || has_moved(consumer, &positions) || (is_endless && is_fetching(consumer));
-        let (mut bytes, mut outcome) = (Vec::new(), Ok(()));
-        for record in records {
-            let partition = TopicPartition::new(&*record.topic, record.partition);
-            let verdict = ranges.get_mut(&partition).map(|range| range.on_record(record.offset, record.timestamp));
-            let is_due = remaining > 0 && outcome.is_ok() && verdict != Some(Verdict::After);
-            if is_due && verdict != Some(Verdict::Before) {
-                match decoder.select(&record, console).await {
-                    Ok(Some(contents)) => {
-                        remaining -= 1;
-                        output.write(&record, &contents, &mut bytes);
-                    }
-                    Ok(None) => {}
-                    Err(error) => outcome = Err(error),
-                }
-            }
-            // Seek back, so that a record that was not shown is not committed.
-            if (!is_due || outcome.is_err()) && consumer.position(&partition).is_some_and(|next| record.offset < next) {
-                consumer.seek(partition, Start::Offset(record.offset));
-            }
-            if bytes.len() >= MAX_BUFFERED_BYTES {
-                console.out.write_all(&bytes)?;
-                bytes.clear();
-            }
-        }
-        console.out.write_all(&bytes)?;
-        console.out.flush()?;
-        outcome?;
+        printer.print(consumer, &records, &mut ranges, console).await?;
         pause_finished(consumer, &mut ranges);
         // A read without an end warns when it has caught up.
         if is_endless && consumer.assignment().all(|partition| consumer.current_lag(partition) == Some(0)) {
-            decoder.warn(console)?;
+            printer.decoder.warn(console)?;
         }
         if has_progressed {
             timer.on_progress();
@@ -272,7 +245,7 @@ async fn show(
             timer.fail_if_late().await?;
         }
     }
-    decoder.finish(console)
+    printer.decoder.finish(console)
 }
 
 fn pause_finished(consumer: &mut Consumer, ranges: &mut BTreeMap<TopicPartition, Range>) {

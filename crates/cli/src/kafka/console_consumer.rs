@@ -1,6 +1,6 @@
 //! kafka-console-consumer: shows the records of topics. Confluent's variants decode them with their schemas.
 
-use std::io::{self, Write as _};
+use std::io::Write as _;
 use std::time::Duration;
 
 use tokio::signal::unix::{SignalKind, signal};
@@ -19,6 +19,7 @@ use super::options::{OptionSpec, Options, bootstrap_server, flag, value};
 use super::schema_serdes::{DecodeError, Decoder};
 use crate::console::Console;
 use crate::error::Failure;
+use crate::unwritten::give_back;
 use crate::{bootstrap, settings_file};
 
 const OPTIONS: &[OptionSpec] = &[
@@ -107,7 +108,6 @@ pub async fn run(format: Option<Format>, arguments: &[String], console: &mut Con
     let mut shown = Shown { formatter, decoder, limit, skips_errors: options.has("skip-message-on-error"), count: 0 };
     let outcome = show_records(&mut consumer, timeout.map(Duration::from_millis), &mut shown, console).await;
     let closed = consumer.close().await;
-    console.out.flush()?;
     console.complain(format_args!("Processed a total of {} messages", shown.count))?;
     if let Err(error) = closed {
         console.complain(format_args!("WARN cannot commit offsets: {error}"))?;
@@ -169,8 +169,8 @@ async fn show_records(
             continue;
         }
         last_record = Instant::now();
-        match show(consumer, records, shown, console).await {
-            Err(Failure::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => {
+        match show(consumer, &records, shown, console).await {
+            Err(Failure::Output(_)) => {
                 console.complain("Unable to write to standard out, closing consumer.")?;
                 return Ok(0);
             }
@@ -180,47 +180,54 @@ async fn show_records(
     Ok(0)
 }
 
-/// Shows records up to the limit. What is not shown counts as not consumed.
+/// Shows records up to the limit. What is not shown counts as not consumed. As in Kafka, a record that cannot be
+/// formatted counts as consumed.
 async fn show(
     consumer: &mut Consumer,
-    records: Vec<ConsumerRecord>,
+    records: &[ConsumerRecord],
     shown: &mut Shown,
     console: &mut Console<'_>,
 ) -> Result<(), Failure> {
+    let count_before = shown.count;
     let mut text = Vec::new();
-    let mut outcome = Ok(());
-    let mut returned = std::collections::BTreeSet::new();
-    for mut record in records {
+    let outcome = format(records, shown, &mut text, console).await;
+    let written = console.out.write_all(&text).and_then(|()| console.out.flush());
+    if written.is_err() {
+        shown.count = count_before;
+    }
+    give_back(consumer, &records[(shown.count - count_before) as usize..]);
+    written?;
+    outcome
+}
+
+/// Counts each record that it takes.
+async fn format(
+    records: &[ConsumerRecord],
+    shown: &mut Shown,
+    text: &mut Vec<u8>,
+    console: &mut Console<'_>,
+) -> Result<(), Failure> {
+    for mut record in records.iter().cloned() {
+        if shown.is_over() {
+            break;
+        }
         let mut decoded = Ok(());
-        if !shown.is_over()
-            && outcome.is_ok()
-            && let Some(decoder) = &mut shown.decoder
-        {
+        if let Some(decoder) = &mut shown.decoder {
             match decoder.decode(&mut record, console).await {
                 Ok(()) => {}
                 Err(DecodeError::Record(problem)) => decoded = Err(problem),
-                Err(DecodeError::Registry(problem)) => outcome = Err(Failure::Message(problem)),
+                Err(DecodeError::Registry(problem)) => return Err(Failure::Message(problem)),
             }
-        }
-        if shown.is_over() || outcome.is_err() {
-            let partition = TopicPartition::new(&*record.topic, record.partition);
-            if returned.insert((partition.topic.clone(), partition.partition)) {
-                consumer.seek(partition, Start::Offset(record.offset));
-            }
-            continue;
         }
         shown.count += 1;
-        if let Err(problem) = decoded.and_then(|()| shown.formatter.write(&record, &mut text)) {
-            if shown.skips_errors {
-                console.complain(format_args!("ERROR Error processing message, skipping this message: {problem}"))?;
-            } else {
-                outcome = Err(Failure::Message(problem));
+        if let Err(problem) = decoded.and_then(|()| shown.formatter.write(&record, text)) {
+            if !shown.skips_errors {
+                return Err(Failure::Message(problem));
             }
+            console.complain(format_args!("ERROR Error processing message, skipping this message: {problem}"))?;
         }
     }
-    console.out.write_all(&text)?;
-    console.out.flush()?;
-    outcome
+    Ok(())
 }
 
 fn source(options: &Options) -> Result<Source, Failure> {

@@ -83,7 +83,6 @@ fn lower(found: Offsets, mut limits: Offsets) -> Offsets {
 /// A consumer with the user's isolation level that commits nothing and does not wait for new records.
 fn searcher(arguments: &Consume) -> anyhow::Result<Consumer> {
     let mut settings = arguments.consumer_settings()?;
-    settings.set("enable.auto.commit", "false");
     settings.set("auto.offset.reset", "earliest");
     settings.set("fetch.max.wait.ms", "0");
     super::consumer(settings)
