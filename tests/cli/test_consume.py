@@ -117,6 +117,34 @@ def test_an_aborted_record_does_not_start_the_range(readers):
     assert readers.our_places(f"transactional -p 1 --from @{START + 31_000}", "read_committed") == [[], [23]]
 
 
+HIDDEN = "note: an open transaction hides the newest records of transactional-0, transactional-1;"
+
+
+def test_committed_records_are_the_default_and_an_open_transaction_is_named(readers):
+    assert places(readers.ours("transactional", "--format", PLACES)) == readers.kcat_places("transactional",
+                                                                                            "read_committed")
+    for options in ("", "--last 1", "--where a=b", "--from 1026", f"--from @{START + 2_046_000}", "--until 1027"):
+        assert HIDDEN in readers.shell.run(f"consume transactional {options}").stderr, options
+    for options in ("--max 1", "--until 1026", f"--until @{START + 40_000}", "--from end", f"--from @{START * 2}",
+                    "--set isolation.level=read_uncommitted"):
+        assert readers.shell.run(f"consume transactional {options}").stderr == "", options
+
+
+@pytest.mark.long(except_ids=["--follow"])
+@pytest.mark.parametrize("option", ["--follow", "--group waiting"])
+def test_a_reader_without_an_end_says_that_it_waits_for_a_transaction(readers, option):
+    with readers.shell.background(f"consume transactional {option}") as reader:
+        assert reader.stderr.readline().startswith("note: an open transaction hides the newest records of ")
+
+
+def test_a_new_queue_gets_committed_records_unless_it_has_a_level(readers):
+    readers.shell.run("configs set group chosen share.isolation.level=read_uncommitted")
+    for queue, level in (("new", "read_committed"), ("chosen", "read_uncommitted")):
+        readers.shell.run(f"consume transactional --queue {queue} --max 0")
+        rows = readers.shell.rows(f"configs describe group {queue} --filter config=share.isolation.level")
+        assert [row["value"] for row in rows] == [level]
+
+
 def test_formats_and_values_are_kcats_bytes(readers):
     every_placeholder = r"%t|%p|%o|%T|%k|%K|%s|%S|%R|%h|%%\t\x41\r\n"
     assert readers.ours("odd", "--format", every_placeholder) == readers.kcat("odd", "-f", every_placeholder)
@@ -138,7 +166,8 @@ def test_json_and_yaml_give_back_every_byte(readers):
 
 def test_several_topics(readers):
     named = r"%t %p %o\n"
-    expected = sorted(line for topic in TOPICS for line in readers.kcat(topic, "-f", named).splitlines())
+    expected = sorted(line for topic in TOPICS
+                      for line in readers.kcat(topic, "-f", named, isolation="read_committed").splitlines())
     for options in ("plain", f"--group several --max {len(expected)}"):
         assert sorted(readers.ours(f"{' '.join(TOPICS)} {options}", "--format", named).splitlines()) == expected
     assert {line.split()[0] for line in readers.ours("plain odd --last 1").splitlines()} == {b"plain", b"odd"}

@@ -93,8 +93,8 @@ def test_produce_writes_all_values_or_none():
     assert "MESSAGE_TOO_LARGE" in vltava(*command, "discarded", "x" * 1000, code=1).stderr
     vltava(*command, "a", "b")
     assert committed_values("txn-produce") == ["a", "b"]
-    assert "discarded" in vltava("consume", "txn-produce").stdout
-    assert "discarded" not in vltava("consume", "txn-produce", "--read-committed").stdout
+    assert "discarded" in vltava("consume", "txn-produce", "--set", "isolation.level=read_uncommitted").stdout
+    assert "discarded" not in vltava("consume", "txn-produce").stdout
 
 
 def test_the_perf_tool_commits_periodically(bootstrap):

@@ -134,6 +134,10 @@ def test_a_marker_is_no_lag_and_an_open_transaction_can_be_aborted(page, cluster
     producer.begin_transaction()
     producer.produce("txn", "aborted")
     assert producer.flush(60) == 0
+    hidden = page.get_by_text("An open transaction hides the newest records of partition 0.")
+    for origin in ("tail", "oldest"):
+        visit(page, broker, f"topic?name=txn&from={origin}")
+        expect(hidden).to_be_visible()
     visit(page, broker, "transactions")
     expect(row(page, "payments")).to_contain_text(["<b>payments</b>", "Ongoing", "txn-0"])
     click(page, "Abort <b>payments</b>")
@@ -144,10 +148,11 @@ def test_a_marker_is_no_lag_and_an_open_transaction_can_be_aborted(page, cluster
 
     visit(page, broker, "topic?name=txn&from=oldest")
     values = page.locator("tr.record td:last-child")
-    expect(values).to_have_text(["kept", "aborted"])
-    page.get_by_label("Committed only").check()
-    expect(values).to_have_text(["kept"])
     expect(page.get_by_role("progressbar")).to_have_count(0)
+    expect(values).to_have_text(["kept"])
+    expect(hidden).to_have_count(0)
+    page.get_by_label("Include uncommitted").check()
+    expect(values).to_have_text(["kept", "aborted"])
 
 
 @pytest.mark.long

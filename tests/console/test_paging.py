@@ -45,9 +45,9 @@ def test_backwards_over_markers_and_aborted_and_open_transactions(cluster, broke
     try:
         expected = read_places(cluster, topic, 3, committed)
         assert len(expected) == (291 if committed else 3961)
-        check_backwards(broker, expected, topic=topic, read_committed=committed)
+        check_backwards(broker, expected, topic=topic, read_uncommitted=not committed)
         needles = [record for record in expected if record[2] == b"needle"]
-        check_backwards(broker, needles, topic=topic, read_committed=committed, query="needle")
+        check_backwards(broker, needles, topic=topic, read_uncommitted=not committed, query="needle")
     finally:
         producer.abort_transaction(60)
 

@@ -12,6 +12,7 @@ use vltava_protocol::messages::ShareGroupDescribeRequest;
 use vltava_types::ErrorCode;
 
 use crate::failures::{cannot, some_of};
+use crate::groups::Group;
 use crate::place::Place;
 use crate::probe::Probe;
 use crate::progress::OffsetKind;
@@ -68,6 +69,20 @@ pub async fn create(
     settings.warn_of_inherited(admin, name, notices).await?;
     settings.apply(admin, name, topics, notices).await?;
     reset::apply(admin, name, OffsetKind::Share, &reset::new_offsets(&plan)).await
+}
+
+/// For a member that is about to join. If that makes a new queue, the queue gets the isolation level that [`create`] gives.
+/// An existing queue keeps its level, which all of its members share.
+pub async fn prepare_to_join(admin: &mut Admin, name: &str) -> anyhow::Result<()> {
+    match Group::describe(admin, name).await {
+        Err(AdminError::Api(ApiError { code: ErrorCode::GroupIdNotFound, .. }))
+            if check_support(admin).await.is_ok() =>
+        {
+            settings::default_to_committed(admin, name).await
+        }
+        // Joining reports a failure.
+        _ => Ok(()),
+    }
 }
 
 /// A broker without queues would call the requests for their configs malformed. Later requests report other failures.

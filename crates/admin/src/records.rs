@@ -6,6 +6,7 @@ pub mod feeder;
 pub mod filter;
 pub mod forward;
 pub mod group_log;
+pub mod open_transactions;
 pub mod scan;
 mod search;
 pub mod selection;

@@ -21,7 +21,7 @@ export class Pages {
     this.changed = changed;
     this.isTail = query.from === "tail";
     this.isNewestFirst = this.isTail || query.from === "newest";
-    /** From the first response: {offsets, unavailable}. */
+    /** From the first response: {offsets, unavailable, hidden}. */
     this.logs = null;
     /** Why some records were not decoded with their schema. */
     this.warning = null;
@@ -56,7 +56,8 @@ export class Pages {
   /** Replaces a truncated record's content with all of it. */
   async complete(record) {
     const { partition, offset } = record;
-    const query = { topic: this.query.topic, partition, from: "offset", value: offset, limit: 1, whole: true };
+    const { topic, read_uncommitted } = this.query;
+    const query = { topic, read_uncommitted, partition, from: "offset", value: offset, limit: 1, whole: true };
     for await (const line of lines("records", query, this.signal)) {
       if (line.error) throw new Error(line.error);
       if (line.record?.offset === offset) Object.assign(record, line.record);
@@ -153,6 +154,7 @@ class Reading {
       if (line.end) return;
       if (line.record) arrived.push(line.record);
       if (line.start) this.#pages.logs = line.start;
+      if (line.hidden) this.#pages.logs.hidden = line.hidden;
       if (line.warning) this.#pages.warning = line.warning;
       if (line.progress) {
         const { cursor, full, remaining } = line.progress;

@@ -20,11 +20,12 @@ export function recordsTab(view) {
   let pages = null;
 
   const show = () => {
-    const unavailable = pages.logs?.unavailable ?? [];
+    const { unavailable = [], hidden = [] } = pages.logs ?? {};
     render(status, statusLine(pages));
     render(steps, !pages.isTail && [step("Previous page", -1), step("Next page", 1)]);
     render(problems, pages.current.error && failure(pages.current.error), unavailable.length > 0 &&
       notice(`records are missing: no leader answers for partition ${some(unavailable)}`), pages.warning && notice(pages.warning),
+      hidden.length > 0 && notice(`an open transaction hides the newest records of partition ${some(hidden)}`),
       !pages.current.matched && pages.current.filterWarnings?.map((text) => notice(text)));
     render(list, recordTable(pages, parameters, opened, show));
   };
@@ -60,18 +61,18 @@ export function recordsTab(view) {
 }
 
 /** In an address, a number is a time in milliseconds. */
-function queryOf({ name, partition, from, at, q, filter, committed }) {
+function queryOf({ name, partition, from, at, q, filter, uncommitted }) {
   const value = from === "time" && !/^-?\d+$/.test(at) ? parseTime(at ?? "") : at || undefined;
   return {
     topic: name, partition: partition ? Number(partition) : null, from: from || "newest", value,
-    query: q ?? "", filter: filter ?? "", read_committed: Boolean(committed),
+    query: q ?? "", filter: filter ?? "", read_uncommitted: Boolean(uncommitted),
   };
 }
 
 const identity = (record) => `${record.partition}/${record.offset}`;
 
 function queryForm(view, start, failed) {
-  const { from = "", at, q, filter, partition, committed } = view.parameters;
+  const { from = "", at, q, filter, partition, uncommitted } = view.parameters;
   let local = time(Date.now() - 3_600_000).slice(0, 19);
   if (from === "time") local = /^\d+$/.test(at) ? time(at).replace(/\.000$/, "") : at;
   const offset = field("Offset", h("input.short", { name: "offset", inputmode: "numeric", value: from === "offset" ? at : 0 }));
@@ -82,8 +83,8 @@ function queryForm(view, start, failed) {
     const values = Object.fromEntries(new FormData(form));
     try {
       const positions = { offset: () => position(values.offset), time: () => parseTime(values.time) };
-      const { from, q, filter, partition, committed } = values;
-      remember(view, { from, at: positions[from]?.(), q, filter, partition, committed, open: null });
+      const { from, q, filter, partition, uncommitted } = values;
+      remember(view, { from, at: positions[from]?.(), q, filter, partition, uncommitted, open: null });
       start();
     } catch (error) {
       failed(error);
@@ -103,7 +104,7 @@ function queryForm(view, start, failed) {
       name: "filter", placeholder: 'value.id > 5 and key = "a"', title: FILTER_HELP, value: filter,
       spellcheck: "false", autocapitalize: "off",
     }))),
-    checkbox("Committed only", { name: "committed", checked: Boolean(committed), onchange: () => onsubmit() }),
+    checkbox("Include uncommitted", { name: "uncommitted", checked: Boolean(uncommitted), onchange: () => onsubmit() }),
     h("button", "Read"));
   arrange(from);
   return form;
@@ -173,7 +174,8 @@ function details(pages, record, format, show) {
   const whole = (content) => preview(content, format === "hex" ? format : "", Infinity);
   const headers = record.headers.map(([name, value]) => [h("dt", preview(name, "", Infinity)), h("dd", whole(value))]);
   const load = () => pages.complete(record).then(show, (error) => toast(sentence(error.message)));
-  const link = href("topic", { name: pages.query.topic, partition: String(partition), from: "offset", at: offset, open: offset });
+  const uncommitted = pages.query.read_uncommitted ? "on" : null;
+  const link = href("topic", { name: pages.query.topic, partition: String(partition), from: "offset", at: offset, open: offset, uncommitted });
   return h("div.stack",
     h("div.columns.wide", part("Value", record.value), h("div.stack", part("Key", record.key),
       headers.length > 0 && h("section", { "aria-label": "Headers" }, h("h3", "Headers"), h("dl", headers)))),

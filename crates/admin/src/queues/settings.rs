@@ -124,6 +124,15 @@ impl Settings {
     }
 }
 
+/// Sets `read_committed`, unless the group has a level of its own.
+pub(super) async fn default_to_committed(admin: &mut Admin, queue: &str) -> anyhow::Result<()> {
+    let entries = entries(admin, ConfigResourceType::Group, queue).await?;
+    if entries.iter().any(|it| it.name.as_str() == ISOLATION_LEVEL && it.config_source == ConfigSource::Group.code()) {
+        return Ok(());
+    }
+    alter(admin, ConfigResourceType::Group, queue, [(ISOLATION_LEVEL, Some("read_committed".to_owned()))].into()).await
+}
+
 /// The group configs that concern queues.
 pub async fn settings(admin: &mut Admin, queue: &str) -> anyhow::Result<BTreeMap<String, String>> {
     let mut configs = describe(admin, ConfigResourceType::Group, queue).await?;

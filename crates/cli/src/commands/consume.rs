@@ -21,12 +21,13 @@ use clap::Args;
 use futures::future::OptionFuture;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::timeout;
+use vltava_admin::records::open_transactions::Waits;
 use vltava_client::{Consumer, Settings, TopicPartition};
 
 use super::stall::{CLOSE_LIMIT, Transfer};
 use super::{Common, Outcome};
 use crate::console::Console;
-use crate::failures::together;
+use crate::failures::{some_of, together};
 use crate::place::{Place, place};
 use crate::signals::Signals;
 use output::Output;
@@ -75,7 +76,8 @@ pub struct Consume {
     #[arg(short, long, conflicts_with_all = ["group", "partition", "follow", "from", "until", "last"])]
     #[arg(conflicts_with_all = ["read_committed", "value_filters", "key_filters"])]
     queue: Option<String>,
-    /// Skip aborted transactions, and do not read past an open one.
+    /// Skip aborted transactions, and do not read past an open one. This is the default, unless the client's settings say
+    /// otherwise, as with --set isolation.level=read_uncommitted.
     #[arg(long)]
     read_committed: bool,
     /// Print only the values, unchanged unless --decode is given, each followed by a newline.
@@ -161,6 +163,7 @@ impl Consume {
         let is_new_only = self.group.is_some() && self.from == Place::LATEST;
         settings.set_default("auto.offset.reset", if is_new_only { "latest" } else { "earliest" });
         settings.set_default("allow.auto.create.topics", "false");
+        settings.set_default("isolation.level", "read_committed");
         if self.read_committed {
             settings.set("isolation.level", "read_committed");
         }
@@ -215,6 +218,9 @@ async fn show(
     let mut signals = arguments.group.is_some().then(Signals::new).transpose()?;
     let mut printer = Printer::new(arguments, console);
     let is_endless = arguments.is_endless();
+    let cut_short = Vec::from_iter(ranges.iter().filter(|(_, range)| range.is_cut_short).map(|(it, _)| it.clone()));
+    let mut waits = Waits::default();
+    let mut was_waiting = false;
     pause_finished(consumer, &mut ranges);
     while printer.wants_more() && (is_endless || !ranges.is_empty()) {
         let positions = consumer.positions();
@@ -237,6 +243,13 @@ async fn show(
         if is_endless && consumer.assignment().all(|partition| consumer.current_lag(partition) == Some(0)) {
             printer.decoder.warn(console)?;
         }
+        if is_endless {
+            let waiting = waits.observe(consumer);
+            if !was_waiting {
+                note_open_transactions(&waiting, console)?;
+            }
+            was_waiting = !waiting.is_empty();
+        }
         if has_progressed {
             timer.on_progress();
         } else if is_endless {
@@ -245,7 +258,21 @@ async fn show(
             timer.fail_if_late().await?;
         }
     }
+    if ranges.is_empty() {
+        note_open_transactions(&cut_short, console)?;
+    }
     printer.decoder.finish(console)
+}
+
+fn note_open_transactions(partitions: &[TopicPartition], console: &mut Console<'_>) -> Outcome {
+    if !partitions.is_empty() {
+        console.complain(format_args!(
+            "note: an open transaction hides the newest records of {}; see `vltava transactions list --open`, or read \
+             them with --set isolation.level=read_uncommitted",
+            some_of(partitions)
+        ))?;
+    }
+    Ok(())
 }
 
 fn pause_finished(consumer: &mut Consumer, ranges: &mut BTreeMap<TopicPartition, Range>) {

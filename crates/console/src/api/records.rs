@@ -2,7 +2,8 @@
 //!
 //! The response is one JSON object per line: `start`, then `record`s and `progress`, then `end` or `error`. Each
 //! `progress` has a cursor after the records sent so far, or null if none are left, and the page sends the last one back
-//! to continue. A `warning` says why records were not decoded. Closing the connection cancels the read.
+//! to continue. A `warning` says why records were not decoded. A tail sends the partitions that are `hidden` now.
+//! Closing the connection cancels the read.
 
 mod render;
 
@@ -23,6 +24,7 @@ use tokio::time::Instant;
 use vltava_admin::records::backward::{self, Backward};
 use vltava_admin::records::feeder::Feeder;
 use vltava_admin::records::forward::Forward;
+use vltava_admin::records::open_transactions::{MIN_WAIT, Waits};
 use vltava_admin::records::scan::{Range, Ranges, Scan};
 use vltava_admin::records::selection::{Render, Selection};
 use vltava_client::admin::{EARLIEST, LATEST};
@@ -73,8 +75,9 @@ pub struct Wanted {
     #[serde(default)]
     filter: String,
     limit: usize,
+    /// Also the records of open and aborted transactions.
     #[serde(default)]
-    read_committed: bool,
+    read_uncommitted: bool,
     /// Do not truncate. Only for one record.
     #[serde(default)]
     whole: bool,
@@ -100,6 +103,8 @@ struct Logs {
     offsets: Vec<(i32, Long, Long, Long)>,
     /// The partitions whose leader does not answer.
     unavailable: Vec<i32>,
+    /// The partitions whose newest records an open transaction hides.
+    hidden: Vec<i32>,
 }
 
 pub async fn read(
@@ -173,7 +178,14 @@ async fn ranges(cluster: &Cluster, wanted: &Wanted) -> Result<(Ranges, Option<Lo
         }
         return Ok((ranges, None));
     }
-    let offsets = |timestamp| cluster.offsets(&layout, timestamp, wanted.read_committed);
+    // They come first, so that only an open transaction can put an end below them.
+    let high_watermarks = cluster.offsets(&layout, LATEST, false).await;
+    let high_watermark = |partition| lookup(&high_watermarks, &wanted.topic, partition);
+    // A leader that does not answer is not waited for again.
+    for topic in layout.topics.values_mut() {
+        topic.partitions.retain(|partition| high_watermark(partition.partition_index).is_some());
+    }
+    let offsets = |timestamp| cluster.offsets(&layout, timestamp, !wanted.read_uncommitted);
     let (starts, ends) = tokio::join!(offsets(EARLIEST), offsets(LATEST));
     let by_time = if let Origin::Time(Long(time)) = wanted.from { &offsets(time.max(0)).await } else { &starts };
     let (mut ranges, mut logs) = (BTreeMap::new(), Logs::default());
@@ -183,6 +195,10 @@ async fn ranges(cluster: &Cluster, wanted: &Wanted) -> Result<(Ranges, Option<Lo
             logs.unavailable.push(partition);
             continue;
         };
+        // A tail reports only a transaction that stays open.
+        if Some(end) < high_watermark(partition) && wanted.from != Origin::Tail {
+            logs.hidden.push(partition);
+        }
         let origin = wanted.from.offset(start, by_time, end);
         let range = match wanted.from {
             Origin::Newest => Range { start, end },
@@ -200,7 +216,7 @@ fn consumer(cluster: &Cluster, wanted: &Wanted, partitions: usize) -> Consumer {
         config.auto_offset_reset = OffsetReset::Earliest;
         config.fetch_max_bytes = FETCH_BYTES;
         config.max_poll_records = 2_000;
-        if wanted.read_committed {
+        if !wanted.read_uncommitted {
             config.isolation_level = IsolationLevel::ReadCommitted;
         }
         if wanted.from == Origin::Newest {
@@ -223,6 +239,7 @@ async fn run(
     let started = Instant::now();
     let (mut reported, mut advanced, mut awaited) = (started, started, None);
     let mut has_warned = false;
+    let mut waits = Waits::default();
     while !scan.is_done() {
         if started.elapsed() >= READ_TIME {
             scan.on_timeout();
@@ -247,6 +264,13 @@ async fn run(
                 if scan.advance(partition.partition, position.value()) {
                     consumer.pause(&partition);
                 }
+            }
+        }
+        if is_due && wanted.from == Origin::Tail {
+            let hidden = Vec::from_iter(waits.observe(consumer).iter().map(|it| it.partition));
+            // A response that continues a tail does not know at first that a wait goes on.
+            if !hidden.is_empty() || started.elapsed() >= MIN_WAIT * 2 {
+                send(lines, json!({ "hidden": hidden })).await;
             }
         }
         if is_due {

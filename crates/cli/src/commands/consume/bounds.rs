@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use vltava_client::admin::LATEST;
-use vltava_client::{Admin, AdminError, Consumer, Start, TopicPartition};
+use vltava_client::{Admin, AdminError, Consumer, Settings, Start, TopicPartition};
 use vltava_types::{Offset, TimestampMs};
 
 use super::Consume;
@@ -23,47 +23,75 @@ pub async fn look_up(
     console: &mut Console<'_>,
 ) -> anyhow::Result<BTreeMap<TopicPartition, Range>> {
     let (from, until) = (arguments.from, arguments.until);
-    let range = |start, end| Range { start, start_time: time(from), end, end_time: until.and_then(time) };
+    let endless =
+        |start| Range { start, start_time: time(from), end: None, end_time: until.and_then(time), is_cut_short: false };
     // This needs no lookup, so it starts even if some partitions have no leader.
     if arguments.follow && arguments.last.is_none() && [Place::EARLIEST, Place::LATEST].contains(&from) {
         let start = if from == Place::LATEST { Start::Latest } else { Start::Earliest };
-        return Ok(partitions.iter().map(|partition| (partition.clone(), range(start, None))).collect());
+        return Ok(partitions.iter().map(|partition| (partition.clone(), endless(start))).collect());
     }
 
-    let searcher = &mut searcher(arguments)?;
+    // In this order, only an open transaction can put the last stable offset below the high watermark.
+    let mut uncommitted = searcher_settings(arguments)?;
+    uncommitted.set("isolation.level", "read_uncommitted");
+    let high_watermarks = positions(&mut super::consumer(uncommitted)?, partitions, Start::Latest, timer).await?;
+    let searcher = &mut super::consumer(searcher_settings(arguments)?)?;
     let mut ends = positions(searcher, partitions, Start::Latest, timer).await?;
     // An `--until` beyond the end is normal, so it gets a warning only if it looks like a timestamp.
     for place in [from].into_iter().chain(until.filter(|until| until.resembles_unix_time())) {
-        if let Some(warning) = place.warning(ends.values().map(|end| end.0)) {
+        if let Some(warning) = place.warning(high_watermarks.values().map(|end| end.0)) {
             console.complain(warning)?;
         }
     }
-    match until {
-        Some(Place::Offset(until)) => ends.values_mut().for_each(|end| *end = Offset(until).min(*end)),
-        Some(Place::EARLIEST) => ends.values_mut().for_each(|end| *end = Offset(0)),
-        // Without `--last`, the records' own timestamps end the range.
-        Some(Place::Time(until @ 0..)) if arguments.last.is_some() => {
-            ends = lower(list_offsets(admin, partitions, until, timer).await?, ends);
+    let has_open_transaction = ends.iter().any(|(partition, end)| *end < high_watermarks[partition]);
+    let everywhere =
+        |offset| Offsets::from_iter(partitions.iter().map(|partition| (partition.clone(), Offset(offset))));
+    let limits = match until {
+        Some(Place::Offset(until)) => everywhere(until),
+        Some(Place::EARLIEST) => everywhere(0),
+        Some(Place::Time(until @ 0..)) if arguments.last.is_some() || has_open_transaction => {
+            list_offsets(admin, partitions, until, timer).await?
         }
-        _ => {}
+        _ => Offsets::new(),
+    };
+    let wanted_ends = lower(limits.clone(), high_watermarks);
+    // Without `--last`, the records' own timestamps end the range.
+    if arguments.last.is_some() || until.and_then(time).is_none() {
+        ends = lower(limits, ends);
     }
+    let mut wanted_starts = Offsets::new();
     let starts = match (arguments.last, from) {
         (Some(count), _) => {
             let log_starts = positions(searcher, partitions, Start::Earliest, timer).await?;
             last::search(searcher, &log_starts, &ends, count, timer).await?
         }
         (None, Place::EARLIEST) => Offsets::new(),
-        (None, Place::LATEST) => ends.clone(),
-        (None, Place::Time(from)) => lower(list_offsets(admin, partitions, from, timer).await?, ends.clone()),
+        (None, Place::LATEST) => {
+            wanted_starts = wanted_ends.clone();
+            ends.clone()
+        }
+        (None, Place::Time(from)) => {
+            let found = list_offsets(admin, partitions, from, timer).await?;
+            wanted_starts = lower(found.clone(), wanted_ends.clone());
+            lower(found, ends.clone())
+        }
         (None, Place::Offset(from)) => {
-            let starts = partitions.iter().map(|partition| (partition.clone(), Offset(from))).collect();
+            wanted_starts = everywhere(from);
             // A fetch beyond the high watermark would be reset to the earliest offset.
-            if arguments.follow { lower(list_offsets(admin, partitions, LATEST, timer).await?, starts) } else { starts }
+            match arguments.follow {
+                true => lower(list_offsets(admin, partitions, LATEST, timer).await?, everywhere(from)),
+                false => everywhere(from),
+            }
         }
     };
     let ranges = ends.into_iter().map(|(partition, end)| {
-        let start = starts.get(&partition).map_or(Start::Earliest, |start| Start::Offset(*start));
-        (partition, range(start, (!arguments.follow).then_some(end)))
+        let mut range = endless(starts.get(&partition).map_or(Start::Earliest, |start| Start::Offset(*start)));
+        if !arguments.follow {
+            let first_hidden = wanted_starts.get(&partition).map_or(end, |start| end.max(*start));
+            range.end = Some(end);
+            range.is_cut_short = first_hidden < wanted_ends[&partition];
+        }
+        (partition, range)
     });
     Ok(ranges.collect())
 }
@@ -80,12 +108,12 @@ fn lower(found: Offsets, mut limits: Offsets) -> Offsets {
     limits
 }
 
-/// A consumer with the user's isolation level that commits nothing and does not wait for new records.
-fn searcher(arguments: &Consume) -> anyhow::Result<Consumer> {
+/// Of a consumer with the user's isolation level that does not wait for new records.
+fn searcher_settings(arguments: &Consume) -> anyhow::Result<Settings> {
     let mut settings = arguments.consumer_settings()?;
     settings.set("auto.offset.reset", "earliest");
     settings.set("fetch.max.wait.ms", "0");
-    super::consumer(settings)
+    Ok(settings)
 }
 
 /// The earliest or latest offsets. The consumer retries through leader changes, and asks about no other partition.

@@ -4,6 +4,7 @@ use std::io::Write as _;
 
 use anyhow::{Context as _, bail};
 use tokio::time::timeout;
+use vltava_admin::queues;
 use vltava_client::{Acknowledgement, ShareConsumer};
 
 use super::progress::ProgressTimer;
@@ -20,7 +21,12 @@ pub async fn run(arguments: &Consume, queue: &str, console: &mut Console<'_>) ->
     let mut consumer = consumer(arguments, queue)?;
     let transfer = Transfer { common, settings, topics, partition: None, is_write: false };
     let timer = ProgressTimer::new(&transfer);
-    lookup::partitions(&mut common.admin_with(settings, console).await?, topics).await?;
+    let mut admin = common.admin_with(settings, console).await?;
+    lookup::partitions(&mut admin, topics).await?;
+    if let Err(error) = Box::pin(queues::prepare_to_join(&mut admin, queue)).await {
+        console.complain(format_args!("warning: the new queue may deliver aborted records: {error:#}"))?;
+    }
+    drop(admin);
     let mut signals = Signals::new()?;
     let outcome = tokio::select! {
         biased;

@@ -12,6 +12,8 @@ pub struct Range {
     pub start_time: Option<TimestampMs>,
     pub end: Option<Offset>,
     pub end_time: Option<TimestampMs>,
+    /// An open transaction ends it before the end that the user has asked for.
+    pub is_cut_short: bool,
 }
 
 /// Where a record lies, relative to a range.
@@ -48,7 +50,8 @@ mod tests {
     #[test]
     fn times_select_consecutive_records() {
         let (start_time, end_time) = (Some(TimestampMs(20)), Some(TimestampMs(40)));
-        let mut range = Range { start: Start::Earliest, start_time, end: Some(Offset(9)), end_time };
+        let mut range =
+            Range { start: Start::Earliest, start_time, end: Some(Offset(9)), end_time, is_cut_short: false };
         let verdicts = (0..).zip([10, 20, 5, 39, 40, 30, 50]);
         let verdicts: Vec<_> =
             verdicts.map(|(offset, time)| range.on_record(Offset(offset), TimestampMs(time))).collect();
