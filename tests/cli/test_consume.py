@@ -108,8 +108,8 @@ def test_times_select_what_they_select_in_kcat(readers, topic, isolation):
         expected = readers.kcat_places(f"{topic} -o s@{START + first * 1000} -o e@{START + last * 1000}", isolation)
         # Compaction has removed the records of the last range.
         assert any(expected) != ((topic, first) == ("compacted", 40))
-        assert readers.our_places(f"{topic} --from {start:%FT%T} --until {end.isoformat()}", isolation) == expected
-    assert readers.our_places(f"{topic} --from 2200-01-01", isolation) == [[], []]
+        assert readers.our_places(f"{topic} --from {start:%FT%T}Z --until {end.isoformat()}", isolation) == expected
+    assert readers.our_places(f"{topic} --from 2200-01-01T00:00Z", isolation) == [[], []]
 
 
 def test_an_aborted_record_does_not_start_the_range(readers):
@@ -196,7 +196,7 @@ def test_every_command_takes_a_time_without_milliseconds(readers):
     shell, time = Shell(readers.bootstrap), "2100-01-01T00:00:10"
     assert shell.run(f"kafka-get-offsets --topic plain --time {time}").stdout == "plain:0:5\nplain:1:5\n"
     assert [row["new_offset"] for row in shell.rows(f"groups reset g --topic plain --to {time}Z")] == [5, 5]
-    assert [row["offset"] for row in shell.rows(f"streams reset g --input-topic plain --to {time}")] == [5, 5]
+    assert [row["offset"] for row in shell.rows(f"streams reset g --input-topic plain --to {time}Z")] == [5, 5]
     for group, line in {
         "a": "kafka-consumer-groups --reset-offsets --group a --topic plain --execute",
         "b": "kafka-streams-application-reset --application-id b --input-topics plain",

@@ -175,7 +175,7 @@ def test_purge_previews_and_then_deletes_only_what_was_chosen(shell, bootstrap, 
     assert [(row["new_start_offset"], row["deleted"], row["left"]) for row in preview] == [(10, 10, 0)] * 2
     for options, cause in [("--before 11", "between 0 and 10"), ("-p 2", "partitions 0 to 1, not 2"),
                            ("--before +1", "no sign"), ("--before -1", "expected"),
-                           ("--before 2099-01-01", "in the future"), ("--before 1,440m", "expected")]:
+                           ("--before 2099-01-01T00:00Z", "in the future"), ("--before 1,440m", "expected")]:
         done = shell.run(f"purge {topic} {options} --execute", code=None)
         assert done.returncode != 0 and cause in done.stderr, done
     assert starts() == [0, 0]

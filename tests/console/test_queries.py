@@ -85,6 +85,23 @@ def test_times_are_accepted_with_any_precision(browser, cluster, broker):
             expect(page.get_by_role("alert")).to_contain_text("Enter a time such as")
 
 
+def test_times_have_their_offset_and_one_that_the_clocks_skip_or_repeat_is_refused(browser, cluster, broker):
+    create_topic(cluster, "zoned", retention_ms="-1")
+    produce(cluster, "zoned", [{"value": "x", "timestamp": 1_769_860_800_000}])
+    with browser.new_context(timezone_id="Europe/Prague") as context:
+        page = context.new_page()
+        visit(page, broker, "topic?name=zoned&from=time&at=0")
+        expect(page.locator("tr.record")).to_contain_text("2026-01-31T13:00:00.000+01:00")
+        for typed, advice in [("2026-03-29 02:30", "2026-03-29T02:30:00+01:00 or 2026-03-29T02:30:00+02:00"),
+                              ("2025-10-26 02:30", "2025-10-26T02:30:00+02:00 or 2025-10-26T02:30:00+01:00")]:
+            page.get_by_label("Local time").fill(typed)
+            click(page, "Read")
+            expect(page.get_by_role("alert")).to_contain_text(advice)
+        page.get_by_label("Local time").fill("2025-10-26 03:00")
+        click(page, "Read")
+        assert page.url.endswith("at=1761444000000")
+
+
 def test_a_refused_record_has_the_brokers_reason(page, cluster, broker):
     create_topic(cluster, "keyed", cleanup_policy="compact", max_message_bytes="200")
     visit(page, broker, "topic?name=keyed")

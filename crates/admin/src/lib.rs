@@ -37,6 +37,8 @@ pub mod lookup;
 pub mod losses;
 pub mod mirrors;
 #[cfg(feature = "tools")]
+pub mod moment;
+#[cfg(feature = "tools")]
 pub mod moves;
 mod notices;
 #[cfg(feature = "tools")]

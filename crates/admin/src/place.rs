@@ -1,12 +1,11 @@
 //! A position in a partition.
 
 use jiff::civil::Date;
-use jiff::{Span, SpanRelativeTo};
+use jiff::tz::TimeZone;
 use vltava_client::admin::{EARLIEST, LATEST};
 
 use crate::failures::Mistake;
-use crate::time::{parse_datetime, parse_iso_8601};
-use crate::units::has_thousands_separator;
+use crate::moment::{self, InvalidTime};
 
 const YEAR_2100_MS: i64 = 4_102_444_800_000;
 
@@ -29,6 +28,8 @@ pub enum InvalidPlace {
     Signed,
     #[error("a negative number is ambiguous; write `--shift-by {0}` to go back, or `--to latest` for the end")]
     Negative(i64),
+    #[error(transparent)]
+    Time(InvalidTime),
 }
 
 impl Place {
@@ -36,9 +37,18 @@ impl Place {
     pub const LATEST: Self = Self::Time(LATEST);
 
     /// An age counts back from `now_ms`.
-    pub fn parse(text: &str, now_ms: i64) -> Result<Self, InvalidPlace> {
-        let is_shift = text.starts_with('+') && text.parse::<i64>().is_ok();
-        parse(text, now_ms).ok_or(if is_shift { InvalidPlace::Signed } else { InvalidPlace::Unknown })
+    pub fn parse(text: &str, now_ms: i64, zone: &TimeZone) -> Result<Self, InvalidPlace> {
+        match (text, text.parse::<i64>()) {
+            ("earliest" | "beginning", _) => Ok(Self::EARLIEST),
+            ("latest" | "end", _) => Ok(Self::LATEST),
+            (_, Ok(_)) if text.starts_with('+') => Err(InvalidPlace::Signed),
+            (_, Ok(offset)) if !text.starts_with('-') => Ok(Self::Offset(offset)),
+            _ => match moment::parse_for_records(text, now_ms, zone) {
+                Ok(ms) => Ok(Self::Time(ms)),
+                Err(InvalidTime::Unknown) => Err(InvalidPlace::Unknown),
+                Err(error) => Err(InvalidPlace::Time(error)),
+            },
+        }
     }
 
     /// Refuses an offset beyond all `ends` that is evidently a time. It would select the end of every log.
@@ -73,45 +83,15 @@ impl Place {
     }
 }
 
-fn parse(text: &str, now_ms: i64) -> Option<Place> {
-    match (text, text.parse::<i64>()) {
-        ("earliest" | "beginning", _) => Some(Place::EARLIEST),
-        ("latest" | "end", _) => Some(Place::LATEST),
-        ("now", _) => Some(Place::Time(now_ms)),
-        (_, Ok(offset)) => (!text.starts_with(['+', '-'])).then_some(Place::Offset(offset)),
-        _ => {
-            let time = parse_iso_8601(text).or_else(|| parse_datetime(text)).or_else(|| unix_time(text));
-            // ListOffsets gives negative times other meanings.
-            Some(Place::Time(time.or_else(|| now_ms.checked_sub(age_ms(text)?))?.max(0)))
-        }
-    }
-}
-
-/// `@` and ten digits of seconds or thirteen of milliseconds, as in rpk.
-fn unix_time(text: &str) -> Option<i64> {
-    let digits = text.strip_prefix('@').filter(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()))?;
-    match digits.len() {
-        10 => Some(digits.parse::<i64>().ok()? * 1000),
-        13 => digits.parse().ok(),
-        _ => None,
-    }
-}
-
-/// `15m`, `-2h30m`, `3 days ago` or `PT15M`. All of them lie in the past.
-fn age_ms(text: &str) -> Option<i64> {
-    // `09:30:00` would be read as a duration, but it is meant as a time of day.
-    if text.contains([':', '+']) || has_thousands_separator(text) {
-        return None;
-    }
-    let duration = text.parse::<Span>().ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
-    i64::try_from(duration.as_millis().abs()).ok()
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{Place, parse};
+    use super::{Place, TimeZone};
 
     const NOW: i64 = 1_738_315_800_000;
+
+    fn parse(text: &str, now_ms: i64) -> Option<Place> {
+        Place::parse(text, now_ms, &TimeZone::UTC).ok()
+    }
 
     #[test]
     fn names_and_offsets() {

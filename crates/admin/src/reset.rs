@@ -5,6 +5,7 @@ pub mod streams;
 use std::collections::{BTreeMap, BTreeSet};
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
+use jiff::tz::TimeZone;
 use vltava_client::admin::{ByPartition, EARLIEST, LATEST, Partition};
 use vltava_client::{Admin, AdminError, ClientError};
 use vltava_host::clock;
@@ -182,11 +183,11 @@ fn cannot_reset(group: &str) -> impl FnOnce(AdminError) -> anyhow::Error {
 
 impl Target {
     /// A place, or `+N` for a shift.
-    pub fn parse(text: &str, now_ms: i64) -> Result<Self, InvalidPlace> {
+    pub fn parse(text: &str, now_ms: i64, zone: &TimeZone) -> Result<Self, InvalidPlace> {
         match text.parse() {
             Ok(by) if text.starts_with('+') => Ok(Self::Shift(by)),
             Ok(by) if text.starts_with('-') => Err(InvalidPlace::Negative(by)),
-            _ => Place::parse(text, now_ms).map(Self::Place),
+            _ => Place::parse(text, now_ms, zone).map(Self::Place),
         }
     }
 
@@ -197,9 +198,9 @@ impl Target {
             Self::Shift(by) if by != 0 && moved == 0 => {
                 Some("warning: no offset moves, because the log has no record in that direction".to_owned())
             }
-            _ if self.time() > Some(now_ms) && plan.values().any(|change| change.requested.is_none()) => Some(
-                "warning: that time is in the future, which selects the end; without a zone it is in UTC".to_owned(),
-            ),
+            _ if self.time() > Some(now_ms) && plan.values().any(|change| change.requested.is_none()) => {
+                Some("warning: that time is in the future, which selects the end".to_owned())
+            }
             _ => None,
         }
     }
@@ -233,11 +234,11 @@ mod tests {
 
     #[test]
     fn a_sign_is_never_dropped() {
-        assert_eq!(Target::parse("1", 0), Ok(Target::Place(Place::Offset(1))));
-        assert_eq!(Target::parse("+1", 0), Ok(Target::Shift(1)));
-        assert_eq!(Target::parse("-1", 0), Err(InvalidPlace::Negative(-1)));
-        assert_eq!(Target::parse("-1s", 5000), Ok(Target::Place(Place::Time(4000))));
-        assert_eq!(Target::parse("+1s", 5000), Err(InvalidPlace::Unknown));
+        assert_eq!(Target::parse("1", 0, &TimeZone::UTC), Ok(Target::Place(Place::Offset(1))));
+        assert_eq!(Target::parse("+1", 0, &TimeZone::UTC), Ok(Target::Shift(1)));
+        assert_eq!(Target::parse("-1", 0, &TimeZone::UTC), Err(InvalidPlace::Negative(-1)));
+        assert_eq!(Target::parse("-1s", 5000, &TimeZone::UTC), Ok(Target::Place(Place::Time(4000))));
+        assert_eq!(Target::parse("+1s", 5000, &TimeZone::UTC), Err(InvalidPlace::Unknown));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 import { get } from "./api.js";
 import { configsTab } from "./configs.js";
 import { h, render } from "./dom.js";
-import { UNKNOWN, bytes, compact, count, latency, percent, time } from "./format.js";
+import { UNKNOWN, bytes, compact, count, latency, percent, timeInSeconds } from "./format.js";
 import { historySection, readHistory } from "./history.js";
 import { by, table } from "./tables.js";
 import { badge, brokerChip, brokerColor, button, field, heading, href, live, notice, select, tabs, tile } from "./widgets.js";
@@ -124,7 +124,7 @@ function stoppingTab(view) {
         notice(`broker ${id} can stop: no topic would suffer, and the quorum keeps its majority`, "good"),
       gaps.map((gap) => notice(gap)),
       harms.length > 0 && h("div.card", table(harms, { "After a stop": (harm) => harm })),
-      h("p.muted", "The answer of ", h("code", `vltava brokers can-stop ${id}`), ` at ${time(Date.now()).slice(0, 19)}.`),
+      h("p.muted", "The answer of ", h("code", `vltava brokers can-stop ${id}`), ` at ${timeInSeconds(Date.now())}.`),
     ];
   });
   return [answer, h("div.row", button("Check again", answer.refresh))];

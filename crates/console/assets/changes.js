@@ -2,7 +2,7 @@
 
 import { get, pause, post } from "./api.js";
 import { h, render } from "./dom.js";
-import { time } from "./format.js";
+import { timeInSeconds } from "./format.js";
 import { card, dialog, field, notice } from "./widgets.js";
 
 const OFFERS_MS = 3000;
@@ -100,7 +100,7 @@ export async function runJob(path, body, progress) {
 export function jobCard(title, { started, step, result, error }, show) {
   const outcome = error ? verbatim(error, "bad") : result ? [show(result), remarks(result)] : working(step);
   return card(title, h("div.stack.outcome",
-    h("p.muted", `Started at ${time(started).slice(0, -4)}.`, !error && !result && " It continues if you close this page."), outcome));
+    h("p.muted", `Started at ${timeInSeconds(started)}.`, !error && !result && " It continues if you close this page."), outcome));
 }
 
 /** The failure and the notices in a result. */

@@ -1,7 +1,7 @@
 // A line chart over time with events marked on it, drawn by uPlot.
 
 import { h, render } from "./dom.js";
-import { bytes, latency, plural, time } from "./format.js";
+import { bytes, latency, plural, time, timeInSeconds } from "./format.js";
 
 const HEIGHT = 150;
 /** Events closer than this share a mark. */
@@ -63,7 +63,7 @@ function eventMarks(events, [since, until], width) {
   return [...groups.values()].map((group) => {
     const tone = TONES_WORST_FIRST.find((each) => group.some((event) => event.tone === each));
     const first = group.find((event) => event.tone === tone) ?? group[0];
-    const lines = group.slice(group.indexOf(first)).slice(0, MAX_MARK_LINES).map((event) => `${time(event.time).slice(5, 19)} ${event.text}`);
+    const lines = group.slice(group.indexOf(first)).slice(0, MAX_MARK_LINES).map((event) => `${timeInSeconds(event.time)} ${event.text}`);
     if (group.length > lines.length) lines.push(`and ${plural(group.length - lines.length, "more event")}`);
     // The key makes a moved mark a new element, since the Content-Security-Policy forbids copying a style attribute.
     const left = `${(fraction(first) * 100).toFixed(2)}%`;
@@ -96,7 +96,7 @@ function options(lines, format, span) {
       { ...axis, size: 68, space: 28, ...(AXIS_STEPS.has(format) && { incrs: AXIS_STEPS.get(format) }), grid: { stroke: color("line"), width: 1 },
         values: (plot, ticks) => ticks.map(format) },
     ],
-    series: [{ class: "time", label: " ", value: (plot, at) => (at == null ? "" : time(at).slice(5, 19)) }, ...lines.map(series)],
+    series: [{ class: "time", label: " ", value: (plot, at) => (at == null ? "" : timeInSeconds(at)) }, ...lines.map(series)],
   };
 }
 

@@ -2,7 +2,7 @@
 
 import { get } from "./api.js";
 import { h } from "./dom.js";
-import { UNKNOWN, bytes, compact, count, duration, sentence, time } from "./format.js";
+import { UNKNOWN, bytes, compact, count, duration, sentence, timeInSeconds } from "./format.js";
 import { historySection, readHistory } from "./history.js";
 import { by, table } from "./tables.js";
 import { card, heading, href, live, notice } from "./widgets.js";
@@ -14,7 +14,6 @@ const CHARTS = [
 ];
 const TOPIC_PAGE_SIZE = 10;
 
-const minute = (ms) => time(ms).slice(5, 16);
 const nobody = ({ monitor }) => (monitor.cluster?.may_describe === false ? "None of your clients" : "No client");
 const lines = (first, second) => [h("div", first), h("div.muted", second)];
 
@@ -32,7 +31,7 @@ function activity(row) {
     Object.entries(row.errors).map(([name, times]) => h("div", h("small", `${name}: ${count(times)}`))),
     throttledMs > 0 && h("div", `throttled for ${duration(throttledMs)}`),
     producerIds > 1 && h("div", `${count(producerIds)} producer ids`),
-    !row.connections && h("div.muted", `last seen ${minute(row.last_seen_ms)}`),
+    !row.connections && h("div.muted", `last seen ${timeInSeconds(row.last_seen_ms)}`),
   ];
 }
 
@@ -61,7 +60,7 @@ export function clientsPage(view) {
         value: (row) => row.per_second.bytes_out,
       },
       "#Peak": {
-        cell: (row) => row.peak_at_ms && lines(`${bytes(row.peak_bytes_per_second)}/s`, minute(row.peak_at_ms)),
+        cell: (row) => row.peak_at_ms && lines(`${bytes(row.peak_bytes_per_second)}/s`, timeInSeconds(row.peak_at_ms)),
         value: (row) => row.peak_bytes_per_second,
       },
     }, topic ? `${nobody(view)} has written or read this topic since the brokers started.` : "No client has connected."))];

@@ -43,11 +43,23 @@ export function percent(value) {
   return value == null ? UNKNOWN : `${compact(value)} %`;
 }
 
-/** Local time as 2026-01-31 12:00:00.000. A timestamp outside the years 1970 to 9999 stays a number. */
+/**
+ * Local time with its offset, as commands print and take it: 2026-01-31T12:00:00.000+01:00. A timestamp outside the years
+ * 1970 to 9999 stays a number.
+ */
 export function time(ms) {
   if (Number(ms) < 0 || Number(ms) > 253_402_200_000_000) return String(ms);
-  const local = Number(ms) - new Date(Number(ms)).getTimezoneOffset() * 60_000;
-  return new Date(local).toISOString().replace("T", " ").slice(0, -1);
+  const minutes = -Math.round(new Date(Number(ms)).getTimezoneOffset());
+  return new Date(Number(ms) + minutes * 60_000).toISOString().slice(0, -1) + zone(minutes);
+}
+
+export function timeInSeconds(ms) {
+  return time(ms).replace(/\.\d+/, "");
+}
+
+/** An offset from UTC, as Z or +01:00. */
+export function zone(minutes) {
+  return minutes ? (minutes < 0 ? "-" : "+") + new Date(Math.abs(minutes) * 60_000).toISOString().slice(11, 16) : "Z";
 }
 
 export function sentence(text) {

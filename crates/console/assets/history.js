@@ -3,7 +3,7 @@
 import { get, pause } from "./api.js";
 import { chart } from "./chart.js";
 import { h, render } from "./dom.js";
-import { count, sentence, time } from "./format.js";
+import { count, sentence, timeInSeconds } from "./format.js";
 import { readEvents, timeline } from "./timeline.js";
 import { brokerColor, card, href, notice } from "./widgets.js";
 
@@ -111,7 +111,7 @@ function rangeChoice(view) {
   };
   return [
     h("nav.ranges", { "aria-label": "Time range" }, [...RANGES.keys()].map(link)),
-    until && h("small", `${time(since).slice(0, 19)} to ${time(until).slice(0, 19)}`),
+    until && h("small", `${timeInSeconds(since)} to ${timeInSeconds(until)}`),
   ];
 }
 

@@ -1,7 +1,7 @@
 // Browsing, searching, tailing and exporting the records of a topic.
 
 import { h, render } from "./dom.js";
-import { bytes, count, plural, sentence, some, time } from "./format.js";
+import { bytes, count, plural, sentence, some, time, timeInSeconds } from "./format.js";
 import { FORMATS, decode, expanded, preview } from "./payload.js";
 import { schemaNote } from "./schemas.js";
 import { Pages } from "./reading.js";
@@ -73,8 +73,8 @@ const identity = (record) => `${record.partition}/${record.offset}`;
 
 function queryForm(view, start, failed) {
   const { from = "", at, q, filter, partition, uncommitted } = view.parameters;
-  let local = time(Date.now() - 3_600_000).slice(0, 19);
-  if (from === "time") local = /^\d+$/.test(at) ? time(at).replace(/\.000$/, "") : at;
+  let local = timeInSeconds(Date.now() - 3_600_000);
+  if (from === "time") local = /^\d+$/.test(at) ? time(at).replace(".000", "") : at;
   const offset = field("Offset", h("input.short", { name: "offset", inputmode: "numeric", value: from === "offset" ? at : 0 }));
   const moment = timeField(local);
   const arrange = (origin) => ([offset.hidden, moment.hidden] = [origin !== "offset", origin !== "time"]);

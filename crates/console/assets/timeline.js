@@ -2,7 +2,7 @@
 
 import { get } from "./api.js";
 import { h } from "./dom.js";
-import { sentence, time } from "./format.js";
+import { sentence, time, timeInSeconds } from "./format.js";
 import { href } from "./widgets.js";
 
 /** The other kinds have a tone only if they are warnings or findings. */
@@ -31,16 +31,16 @@ export async function readEvents(filters, range, signal) {
     ({ time: Number(at), kind, text, tone: TONES.get(kind) ?? (isWarning || isFinding ? "warn" : "") }));
   const cutOffs = pages.filter((page) => page.has_earlier && page.events.length > 0).map((page) => Number(page.events.at(-1).time));
   const gaps = [...pages[0].warnings];
-  if (cutOffs.length > 0) gaps.push(`some events before ${time(Math.max(...cutOffs)).slice(0, 19)} are not shown: choose a shorter range`);
+  if (cutOffs.length > 0) gaps.push(`some events before ${timeInSeconds(Math.max(...cutOffs))} are not shown: choose a shorter range`);
   return { events: events.sort((a, b) => b.time - a.time), gaps };
 }
 
 /** `query` selects the same events on the page of events. */
 export function timeline({ events, gaps }, query) {
   const today = time(Date.now()).slice(0, 10);
-  const when = (text) => (text.startsWith(today) ? text.slice(11, 21) : text.slice(5, 19));
+  const when = (text) => (text.startsWith(today) ? text.slice(11, 21) : text.slice(5, 19).replace("T", " "));
   const entry = ({ time: at, tone, text }) =>
-    h("li", { class: tone }, h("time", when(time(at))), h("span", { title: text }, text.replace(SEVERAL_TOPICS, "")));
+    h("li", { class: tone }, h("time", { title: time(at) }, when(time(at))), h("span", { title: text }, text.replace(SEVERAL_TOPICS, "")));
   return [
     h("ol.timeline", { tabindex: 0, "aria-label": "Events, newest first", hidden: !events.length }, events.map(entry)),
     events.length + gaps.length === 0 && h("p.empty", "No event in this range."),

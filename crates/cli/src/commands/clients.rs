@@ -4,8 +4,10 @@ use std::cmp::Reverse;
 
 use anyhow::ensure;
 use clap::Args;
+use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 use vltava_admin::clients::{Client, Clients, list};
+use vltava_admin::moment;
 
 use super::report::{Format, Report};
 use super::{Listing, Outcome};
@@ -142,7 +144,7 @@ fn bytes(count: f64) -> Value {
 }
 
 fn time(ms: i64) -> Value {
-    json!(jiff::Timestamp::from_millisecond(ms).ok().map(|time| time.strftime("%m-%d %H:%MZ").to_string()))
+    json!(moment::shown_in_seconds(ms, &TimeZone::UTC))
 }
 
 /// The first item, and as many more as fit a narrow column.

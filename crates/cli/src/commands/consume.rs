@@ -48,7 +48,7 @@ pub struct Consume {
     /// The topics to read.
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Where to begin: beginning, end, an offset, a time (2025-01-31T09:30:00Z; UTC without a zone) or an age (15m).
+    /// Where to begin: beginning, end, an offset, a time (2025-01-31T09:30:00Z) or an age (15m).
     #[arg(long, default_value = "beginning", value_name = "PLACE", value_parser = start, allow_hyphen_values = true)]
     from: Place,
     /// Stop before this offset, or before the first record of this time or age.

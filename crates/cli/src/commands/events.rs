@@ -12,12 +12,14 @@ use clap::builder::RangedU64ValueParser;
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 use vltava_admin::events::{Filter, Reader, Record, Timeline, printable};
+use vltava_admin::moment::shown;
 use vltava_host::clock;
 
 use super::report::{Format, Report, Selection};
 use super::{Common, Outcome};
 use crate::console::Console;
-use period::{When, local_zone, period, shown, when};
+use crate::place::local_zone;
+use period::{When, period, when};
 
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -87,7 +89,7 @@ struct Layout {
 pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
     let Arguments { since, until, topic, group, broker, kind: kinds, limit, follow, selection, common } = arguments;
     let (zone, now_ms, format) = (local_zone(), clock::now().value(), common.output);
-    let (since_ms, until_ms) = period(since, until, now_ms, &zone);
+    let (since_ms, until_ms) = period(since, until, now_ms, &zone)?;
     ensure!(since_ms.zip(until_ms).is_none_or(|(since, until)| since <= until), "--until is before --since");
     ensure!(!follow || !selection.sorts(), "--follow shows events as they happen, and cannot sort them");
     selection.apply(&Report::new(&COLUMNS))?;

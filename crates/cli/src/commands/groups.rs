@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use indicatif::HumanDuration;
-use jiff::Timestamp;
+use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 use vltava_admin::failures::some_of;
 use vltava_admin::forecast::Change;
 use vltava_admin::groups::overview::{self, Reader};
 use vltava_admin::groups::{Group, Row, rebalances};
 use vltava_admin::lag::Lag;
+use vltava_admin::moment;
 use vltava_admin::probe::Probe;
 use vltava_admin::retention::{Expiry, Outlook};
 use vltava_client::{Admin, AdminError};
@@ -154,7 +155,7 @@ pub(super) async fn explain(admin: &mut Admin, group: &str, common: &Common, con
     }
     let mut report = Report::new(&["time (utc)", "event"]);
     for event in &explanation.events {
-        let time = Timestamp::from_second(event.time_ms / 1000).ok().map(|time| time.to_string());
+        let time = moment::shown_in_seconds(event.time_ms, &TimeZone::UTC);
         report.push(vec![json!(time), json!(event.message)]);
     }
     if !report.is_empty() {

@@ -10,12 +10,14 @@ use clap::builder::RangedU64ValueParser;
 use serde_json::json;
 use vltava_admin::history::metrics::{self, Metric};
 use vltava_admin::history::{Filter, History, Query, Reader, Series};
+use vltava_admin::moment::shown;
 use vltava_host::clock;
 
-use super::events::period::{When, local_zone, period, shown, when};
+use super::events::period::{When, period, when};
 use super::report::{Format, Report};
 use super::{Common, Outcome};
 use crate::console::Console;
+use crate::place::local_zone;
 
 const DEFAULT_PERIOD_MS: i64 = 3_600_000;
 
@@ -94,7 +96,7 @@ struct View {
 
 pub async fn run(Arguments { since, until, view, limit, common }: Arguments, console: &mut Console<'_>) -> Outcome {
     let (zone, now_ms) = (local_zone(), clock::now().value());
-    let (since_ms, until_ms) = period(since, until, now_ms, &zone);
+    let (since_ms, until_ms) = period(since, until, now_ms, &zone)?;
     ensure!(since_ms.zip(until_ms).is_none_or(|(since, until)| since <= until), "--until is before --since");
     ensure!(since_ms <= Some(now_ms), "--since is in the future");
     let until_ms = until_ms.unwrap_or(now_ms).min(now_ms);

@@ -82,7 +82,10 @@ pub async fn producers(arguments: ProducersArguments, console: &mut Console<'_>)
     let producers = admin.describe_producers(&online).await.map_err(cannot("describe producers"))?;
     let columns =
         ["topic", "partition", "producer_id", "producer_epoch", "last_sequence", "last_timestamp", "transaction_start"];
-    let mut report = Report::new(&columns);
+    let mut report = Report::new(&columns).with_text(|name, row| match (name, row) {
+        ("last_timestamp", [.., last_timestamp, _start]) => vltava_admin::restore::time(last_timestamp.as_i64()?),
+        _ => None,
+    });
     for ((topic, partition), producers) in producers {
         for producer in failures.check(format_args!("{topic}-{partition}"), producers).unwrap_or_default() {
             let start = producer.current_txn_start_offset;

@@ -15,7 +15,7 @@ use crate::place::{Place, place};
 pub struct Arguments {
     /// The topic. It keeps its configs, and its groups keep their offsets.
     topic: String,
-    /// Only the records before this offset, time (2025-01-31T09:30:00Z; UTC without a zone) or age (7d).
+    /// Only the records before this offset, time (2025-01-31T09:30:00Z) or age (7d).
     #[arg(long, default_value = "end", value_name = "PLACE", value_parser = place, allow_hyphen_values = true)]
     before: Place,
     /// Only this partition.

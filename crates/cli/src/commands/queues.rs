@@ -77,7 +77,7 @@ pub struct Create {
     /// A topic to take records from. May be repeated.
     #[arg(short, long = "topic", required = true, value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Where to begin: beginning, end, an offset, a time (2025-01-31T09:30:00Z; UTC without a zone) or an age (15m).
+    /// Where to begin: beginning, end, an offset, a time (2025-01-31T09:30:00Z) or an age (15m).
     #[arg(long, default_value = "beginning", value_name = "PLACE", value_parser = place, allow_hyphen_values = true)]
     from: Place,
     #[command(flatten)]

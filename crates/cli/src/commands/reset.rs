@@ -11,6 +11,7 @@ use vltava_host::clock;
 use super::report::Report;
 use super::{Common, changing};
 use crate::console::Console;
+use crate::place::local_zone;
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("target").required(true)))]
@@ -21,7 +22,7 @@ pub struct ResetOptions {
     /// Only these partitions of the one topic.
     #[arg(short, long = "partition", alias = "partitions", value_name = "N", value_delimiter = ',')]
     partitions: Vec<i32>,
-    /// earliest, latest, an offset, a time (2025-01-31T09:30:00Z; UTC without a zone), an age (15m), or +N to skip N
+    /// earliest, latest, an offset, a time (2025-01-31T09:30:00Z), an age (15m), or +N to skip N
     /// offsets.
     #[arg(long, group = "target", value_name = "PLACE", value_parser = target, allow_hyphen_values = true)]
     to: Option<Target>,
@@ -68,5 +69,5 @@ impl ResetOptions {
 }
 
 fn target(text: &str) -> Result<Target, String> {
-    Target::parse(text, clock::now().value()).map_err(|error| error.to_string())
+    Target::parse(text, clock::now().value(), &local_zone()).map_err(|error| error.to_string())
 }

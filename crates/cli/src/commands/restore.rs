@@ -10,6 +10,7 @@ use super::registry::Registry;
 use super::report::{Report, Selection};
 use super::{Common, Outcome, config};
 use crate::console::Console;
+use crate::place::time_of_records;
 use crate::progress::{ConsoleMonitor, Progress};
 
 #[derive(Debug, Args)]
@@ -21,8 +22,8 @@ pub struct Arguments {
     #[arg(long, value_name = "CLUSTER", allow_hyphen_values = true)]
     from: Option<String>,
     /// Use the last backup point that has nothing from after this time, such as 2026-01-31T09:00:00Z [default: the newest].
-    #[arg(long, value_name = "TIME", conflicts_with = "tiered_only")]
-    at: Option<jiff::Timestamp>,
+    #[arg(long, value_name = "TIME", value_parser = time_of_records, conflicts_with = "tiered_only")]
+    at: Option<i64>,
     /// Ignore the backup, and restore the tiered topics up to their newest uploads.
     #[arg(long)]
     tiered_only: bool,
@@ -63,7 +64,7 @@ pub struct Arguments {
 
 pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
     let common = &arguments.common;
-    let at = arguments.at.map(jiff::Timestamp::as_millisecond);
+    let at = arguments.at;
     if arguments.list_points {
         return list(common, &arguments.selection, arguments.from.as_deref(), at, console).await;
     }

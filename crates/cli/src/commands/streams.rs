@@ -19,7 +19,7 @@ pub enum Command {
         /// The topics to rewind; all that the application has offsets for if not given.
         #[arg(short = 't', long = "input-topic", value_name = "TOPIC")]
         input_topics: Vec<String>,
-        /// earliest, latest, an offset, a time (2025-01-31T09:30:00Z; UTC without a zone) or an age (15m).
+        /// earliest, latest, an offset, a time (2025-01-31T09:30:00Z) or an age (15m).
         #[arg(long, value_name = "PLACE", value_parser = place, allow_hyphen_values = true, default_value = "earliest")]
         to: Place,
         /// Do it, instead of showing what would be done.

@@ -1,14 +1,12 @@
 //! The period of `--since` and `--until`, in this machine's time zone.
 
-use std::path::Path;
-
 use jiff::Timestamp;
-use jiff::civil::{DateTime, Time};
-use jiff::fmt::temporal::Pieces;
-use jiff::tz::{Offset, TimeZone};
-use vltava_host::fs;
+use jiff::civil::Time;
+use jiff::tz::TimeZone;
+use vltava_admin::moment::{self, InvalidTime};
+use vltava_host::clock;
 
-use crate::place::{Place, place};
+use crate::place::local_zone;
 
 const EXPECTED: &str = "expected an age such as 2h, a time of day such as 03:10 or 03:10Z, or a date such as 2025-01-31 \
                         or 2025-01-31T03:10+01:00";
@@ -16,7 +14,6 @@ const EXPECTED: &str = "expected an age such as 2h, a time of day such as 03:10 
 #[derive(Clone, Copy, Debug)]
 pub enum When {
     At(i64),
-    Local(DateTime),
     /// It stands for a whole minute or second.
     TimeOfDay {
         time: Time,
@@ -32,57 +29,65 @@ pub fn when(text: &str) -> Result<When, String> {
             return Ok(When::TimeOfDay { time, length_ms, is_utc });
         }
     }
-    let Ok(Place::Time(ms @ 0..)) = place(text) else { return Err(EXPECTED.to_owned()) };
-    let local = Pieces::parse(text).ok().filter(|pieces| pieces.to_numeric_offset().is_none());
-    Ok(local.map_or(When::At(ms), |pieces| When::Local(pieces.date().to_datetime(pieces.time().unwrap_or_default()))))
+    match moment::parse(text, clock::now().value(), &local_zone()) {
+        Ok(ms) => Ok(When::At(ms)),
+        Err(InvalidTime::Unknown) => Err(EXPECTED.to_owned()),
+        Err(error) => Err(error.to_string()),
+    }
 }
 
 /// A time of day is its last occurrence. As the end of a period, it is the first one from the start on.
-pub fn period(since: Option<When>, until: Option<When>, now_ms: i64, zone: &TimeZone) -> (Option<i64>, Option<i64>) {
+pub fn period(
+    since: Option<When>,
+    until: Option<When>,
+    now_ms: i64,
+    zone: &TimeZone,
+) -> Result<(Option<i64>, Option<i64>), InvalidTime> {
     let last = |when: When| {
-        let around = when.around(now_ms, zone);
-        around.iter().rev().find(|(start_ms, _)| *start_ms <= now_ms).or(around.first()).copied()
+        let mut around = when.around(now_ms, zone);
+        let index = around.iter().rposition(|it| it.start_ms <= now_ms).unwrap_or(0);
+        around.swap_remove(index)
     };
-    let since_ms = since.and_then(last).map(|(start_ms, _)| start_ms);
-    let next = |when: When| {
-        let around = when.around(since_ms?, zone);
-        around.into_iter().find(|(_, last_ms)| since_ms <= Some(*last_ms))
-    };
-    (since_ms, until.and_then(|when| next(when).or_else(|| last(when))).map(|(_, last_ms)| last_ms))
+    let since_ms = since.map(|when| last(when).checked()).transpose()?.map(|it| it.start_ms);
+    let next = |when: When| when.around(since_ms?, zone).into_iter().find(|it| since_ms <= Some(it.last_ms));
+    let until = until.map(|when| next(when).unwrap_or_else(|| last(when)).checked()).transpose()?;
+    Ok((since_ms, until.map(|it| it.last_ms)))
+}
+
+struct Occurrence {
+    start_ms: i64,
+    last_ms: i64,
+    /// On that day, the clocks skip or repeat the time.
+    problem: Option<InvalidTime>,
 }
 
 impl When {
-    /// The first and the last millisecond of each occurrence within a day of `ms`, or of the only one.
-    fn around(self, ms: i64, zone: &TimeZone) -> Vec<(i64, i64)> {
-        let instant = |zone: &TimeZone, local| zone.to_timestamp(local).map_or(i64::MAX, Timestamp::as_millisecond);
+    /// The occurrences within a day of `ms`, or the only one.
+    fn around(self, ms: i64, zone: &TimeZone) -> Vec<Occurrence> {
         match self {
-            Self::At(ms) => vec![(ms, ms)],
-            Self::Local(local) => vec![(instant(zone, local), instant(zone, local))],
+            Self::At(ms) => vec![Occurrence { start_ms: ms, last_ms: ms, problem: None }],
             Self::TimeOfDay { time, length_ms, is_utc } => {
                 let zone = if is_utc { TimeZone::UTC } else { zone.clone() };
                 let day = zone.to_datetime(Timestamp::from_millisecond(ms).unwrap_or(Timestamp::MAX)).date();
                 let days = [day.yesterday().ok(), Some(day), day.tomorrow().ok()].into_iter().flatten();
-                let starts = days.map(|day| instant(&zone, day.to_datetime(time)));
-                starts.map(|start_ms| (start_ms, start_ms.saturating_add(length_ms - 1))).collect()
+                let occurrences = days.map(|day| {
+                    let local = day.to_datetime(time);
+                    let start_ms = zone.to_timestamp(local).map_or(i64::MAX, Timestamp::as_millisecond);
+                    let problem = moment::of_local(local, &zone).err();
+                    Occurrence { start_ms, last_ms: start_ms.saturating_add(length_ms - 1), problem }
+                });
+                occurrences.collect()
             }
         }
     }
 }
 
-/// As libc finds it, and otherwise UTC.
-pub fn local_zone() -> TimeZone {
-    let name = std::env::var("TZ").unwrap_or_else(|_| "/etc/localtime".to_owned());
-    let file = fs::read(Path::new("/usr/share/zoneinfo").join(name.trim_start_matches(':')));
-    let zone = file.ok().and_then(|bytes| TimeZone::tzif(&name, &bytes).ok());
-    zone.or_else(|| TimeZone::posix(&name).ok()).unwrap_or(TimeZone::UTC)
-}
-
-/// Always with its offset, or `Z`.
-pub fn shown(ms: i64, zone: &TimeZone) -> String {
-    match Timestamp::from_millisecond(ms).map(|time| (time, zone.to_offset(time))) {
-        Ok((time, offset)) if offset == Offset::UTC => format!("{time:.3}"),
-        Ok((time, offset)) => format!("{:.3}", time.display_with_offset(offset)),
-        Err(_) => ms.to_string(),
+impl Occurrence {
+    fn checked(self) -> Result<Self, InvalidTime> {
+        match self.problem {
+            Some(problem) => Err(problem),
+            None => Ok(self),
+        }
     }
 }
 
@@ -94,8 +99,11 @@ mod tests {
     fn check(since: &str, until: &str) -> String {
         let zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
         let now_ms = "2026-03-29T01:12:00Z".parse::<Timestamp>().unwrap().as_millisecond();
-        let (since, until) = period(when(since).ok(), when(until).ok(), now_ms, &zone);
-        [since, until].map(|ms| ms.map_or("-".to_owned(), |ms| shown(ms, &zone)[8..].to_owned())).join(" ")
+        let (since, until) = match period(when(since).ok(), when(until).ok(), now_ms, &zone) {
+            Ok(period) => period,
+            Err(error) => return error.to_string(),
+        };
+        [since, until].map(|ms| ms.map_or("-".to_owned(), |ms| moment::shown(ms, &zone)[8..].to_owned())).join(" ")
     }
 
     #[test]
@@ -108,8 +116,12 @@ mod tests {
     }
 
     #[test]
-    fn a_date_is_local_unless_it_has_an_offset() {
-        assert_eq!(check("2026-03-01", "2026-03-01T03:00Z"), "01T00:00:00.000+01:00 01T04:00:00.000+01:00");
+    fn a_time_of_day_that_the_clocks_have_skipped_is_refused() {
+        assert!(check("01:30", "02:30").contains("write 2026-03-29T02:30:00+01:00 or 2026-03-29T02:30:00+02:00"));
+    }
+
+    #[test]
+    fn a_place_in_a_log_is_no_time() {
         assert_eq!(check("earliest", "12"), "- -");
     }
 }

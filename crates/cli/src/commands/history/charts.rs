@@ -7,9 +7,8 @@ use jiff::tz::TimeZone;
 use vltava_admin::events::printable;
 use vltava_admin::history::metrics::{self, Metric};
 use vltava_admin::history::{Grid, Series, Subject};
+use vltava_admin::moment::shown_in_seconds;
 use vltava_admin::units;
-
-use crate::commands::events::period::shown;
 
 /// An hour touches this many minutes.
 pub const MAX_COLUMNS: usize = 61;
@@ -78,7 +77,7 @@ pub fn draw(grid: Grid, series: &[Series], limit: usize, zone: &TimeZone) -> Str
     let axis = Axis { grid, zone };
     let ticks = axis.ticks();
     let width = ticks.len().max(grid.points);
-    let time_width = axis.time(0).len().max("MAX AT".len());
+    let time_width = axis.instant(0).len().max(axis.instant(grid.points).len());
     let row = |bars: &str, [min, max, max_at, last]: [&str; 4], name: &str| {
         let row = format!("  {bars:<width$} {min:>12} {max:>12}  {max_at:<time_width$} {last:>12}  {name}");
         row.trim_end().to_owned()
@@ -103,7 +102,7 @@ pub fn draw(grid: Grid, series: &[Series], limit: usize, zone: &TimeZone) -> Str
         // A node keeps its place from chart to chart.
         lines.sort_by_key(|line| line.series.subject.node);
         for line in &lines {
-            let max_at = line.max_column().map_or_else(|| "-".to_owned(), |column| axis.time(column));
+            let max_at = line.max_column().map_or_else(|| "-".to_owned(), |column| axis.instant(column));
             let last = line.last().map_or_else(|| "-".to_owned(), |value| line.amount(value));
             let (min, max) = (line.amount(line.min), line.amount(line.max));
             text.push(row(&line.bars(), [&min, &max, &max_at, &last], &name(line.series)));
@@ -167,10 +166,13 @@ impl<'a> Line<'a> {
 
 impl Axis<'_> {
     fn period(&self) -> String {
-        let [start, end] = [0, self.grid.points].map(|column| shown(self.grid.time_ms(column), self.zone));
-        // Columns start at whole seconds.
-        let [start, end] = [start, end].map(|time| time.replace(".000", ""));
+        let [start, end] = [0, self.grid.points].map(|column| self.instant(column));
         format!("From {start} to {end}, {} in a column.", units::duration(self.grid.step_ms.unsigned_abs()))
+    }
+
+    /// The start of a column, as a command takes it. Columns start at whole seconds.
+    fn instant(&self, column: usize) -> String {
+        shown_in_seconds(self.grid.time_ms(column), self.zone)
     }
 
     /// Each `|` stands over the column that starts at its time.
@@ -240,7 +242,7 @@ mod tests {
             [
                 "|08:00 MIN MAX MAX AT LAST",
                 "Lag in time: the age of the oldest unconsumed record",
-                r".▁ █▄ 0ms 3m 08:03 1m30s group slow\n",
+                r".▁ █▄ 0ms 3m 2027-01-15T08:03:00Z 1m30s group slow\n",
                 "and 1 more, up to 250ms; --limit shows them",
             ]
         );

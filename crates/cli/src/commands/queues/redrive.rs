@@ -34,7 +34,7 @@ pub struct Arguments {
     /// Send the records to this topic instead of their own.
     #[arg(long, value_name = "TOPIC")]
     to: Option<String>,
-    /// Begin at this offset of the dead-letter topic, or at a time (2025-01-31T09:30:00Z; UTC without a zone) or an age (15m).
+    /// Begin at this offset of the dead-letter topic, or at a time (2025-01-31T09:30:00Z) or an age (15m).
     #[arg(long, value_name = "PLACE", value_parser = place, allow_hyphen_values = true)]
     from: Option<Place>,
     /// Stop before this offset, or before the first dead letter of this time or age.
