@@ -8,6 +8,7 @@ use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 use vltava_admin::clients::{Client, Clients, list};
 use vltava_admin::moment;
+use vltava_host::clock;
 
 use super::report::{Format, Report};
 use super::{Listing, Outcome};
@@ -31,7 +32,7 @@ const RATES: &[Column] = &[
     ("out/s", |it| bytes(it.per_second.bytes_out)),
     ("writes", |it| few(it.writes.iter().cloned(), it.has_more_topics)),
     ("reads", |it| few(it.reads.iter().cloned(), it.has_more_topics)),
-    ("last_seen", |it| time(it.last_seen_ms)),
+    ("idle_seconds", |it| json!((clock::now().value() - it.last_seen_ms).max(0) / 1000)),
 ];
 
 /// The second table: what they have done since the brokers started.

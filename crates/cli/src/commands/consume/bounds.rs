@@ -1,7 +1,9 @@
 //! Asks the cluster where `--from`, `--until` and `--last` lie in each partition.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use tokio::time::{Instant, sleep};
 use vltava_client::admin::LATEST;
 use vltava_client::{Admin, AdminError, Consumer, Settings, Start, TopicPartition};
 use vltava_types::{Offset, TimestampMs};
@@ -14,6 +16,8 @@ use crate::console::Console;
 use crate::failures::cannot;
 use crate::lookup::all;
 use crate::place::Place;
+
+const MARKER_WAIT: Duration = Duration::from_secs(1);
 
 pub async fn look_up(
     arguments: &Consume,
@@ -36,14 +40,14 @@ pub async fn look_up(
     uncommitted.set("isolation.level", "read_uncommitted");
     let high_watermarks = positions(&mut super::consumer(uncommitted)?, partitions, Start::Latest, timer).await?;
     let searcher = &mut super::consumer(searcher_settings(arguments)?)?;
-    let mut ends = positions(searcher, partitions, Start::Latest, timer).await?;
+    let mut ends = readable_ends(searcher, partitions, &high_watermarks, timer).await?;
     // An `--until` beyond the end is normal, so it gets a warning only if it looks like a timestamp.
     for place in [from].into_iter().chain(until.filter(|until| until.resembles_unix_time())) {
         if let Some(warning) = place.warning(high_watermarks.values().map(|end| end.0)) {
             console.complain(warning)?;
         }
     }
-    let has_open_transaction = ends.iter().any(|(partition, end)| *end < high_watermarks[partition]);
+    let has_open_transaction = !is_stable(&ends, &high_watermarks);
     let everywhere =
         |offset| Offsets::from_iter(partitions.iter().map(|partition| (partition.clone(), Offset(offset))));
     let limits = match until {
@@ -114,6 +118,28 @@ fn searcher_settings(arguments: &Consume) -> anyhow::Result<Settings> {
     settings.set("auto.offset.reset", "earliest");
     settings.set("fetch.max.wait.ms", "0");
     Ok(settings)
+}
+
+/// The ends that the consumer may read up to. A commit is acknowledged before its markers are written, so this gives the
+/// transactions below the high watermarks a moment to end.
+async fn readable_ends(
+    consumer: &mut Consumer,
+    partitions: &[TopicPartition],
+    high_watermarks: &Offsets,
+    timer: &mut ProgressTimer<'_>,
+) -> anyhow::Result<Offsets> {
+    let deadline = Instant::now() + MARKER_WAIT;
+    loop {
+        let ends = positions(consumer, partitions, Start::Latest, timer).await?;
+        if is_stable(&ends, high_watermarks) || deadline <= Instant::now() {
+            return Ok(ends);
+        }
+        sleep(MARKER_WAIT / 20).await;
+    }
+}
+
+fn is_stable(ends: &Offsets, high_watermarks: &Offsets) -> bool {
+    ends.iter().all(|(partition, end)| high_watermarks[partition] <= *end)
 }
 
 /// The earliest or latest offsets. The consumer retries through leader changes, and asks about no other partition.
