@@ -9,6 +9,7 @@ import subprocess
 import pytest
 from confluent_kafka import Consumer
 
+from harness.commands import run_vltava
 from harness.history import EAGER
 from harness.processes import binary, free_ports, wait_for
 from harness.topics import produce
@@ -175,6 +176,18 @@ def test_the_environment_of_the_official_image_is_understood(command, tmp_path):
 
 
 def test_a_misspelt_setting_is_a_warning_that_suggests_the_nearest(command):
-    broker = command("serve", "--check", "--override", "log.retention.hour=48")
+    broker = command("serve", "--check", "--override", "num.partition=48")
     assert broker.process.wait(30) == 0
-    assert "log.retention.hours" in broker.errors.read_text()
+    assert "num.partitions" in broker.errors.read_text()
+
+
+@pytest.mark.parametrize("start", [("serve",), ("serve", "--check"), ("import-kafka", "--check")], ids=" ".join)
+@pytest.mark.parametrize("source", ["file", "override", "variable"])
+def test_a_near_miss_of_a_protective_setting_stops_the_start(tmp_path, start, source):
+    file = tmp_path / "server.properties"
+    settings = f"log.dirs={tmp_path}/data\nlisteners=PLAINTEXT://127.0.0.1:{free_ports(1)[0]}\nvltava.http.listener=\n"
+    file.write_text(settings + ("log.retention.hour=-1\n" if source == "file" else ""))
+    override = ("--override", "log.retention.hour=-1") if source == "override" else ()
+    variables = {"KAFKA_LOG_RETENTION_HOUR": "-1"} if source == "variable" else {}
+    done = run_vltava(*start, file, *override, env=variables, input="process.roles=broker\n", code=1)
+    assert "did you mean log.retention.hours? That protects" in done.stdout + done.stderr

@@ -8,6 +8,7 @@
 mod fallbacks;
 mod legacy;
 mod listeners;
+mod near_miss;
 mod protection;
 mod quorum;
 mod read;

@@ -6,9 +6,9 @@ use crate::listeners::{
     NODE_LISTENER_NAMES, controller_listener_names, parse_listeners, protocol_of, security_protocols, upper_case_list,
 };
 use crate::reader::Reader;
-use crate::{BrokerConfig, HostPort, SecurityProtocol};
+use crate::{BrokerConfig, HostPort, SecurityProtocol, near_miss};
 
-const LISTENER_PREFIX: &str = "listener.name.";
+pub(super) const LISTENER_PREFIX: &str = "listener.name.";
 
 const CONSOLE_HTTPS_LISTENER: &str = "vltava.console.https.listener";
 
@@ -198,9 +198,9 @@ fn check_prefix(reader: &mut Reader, config: &ConfigDef, name: &str) {
         || config.name == "connections.max.reauth.ms";
     let bound = parse_listeners(reader, "listeners").into_iter().map(|(name, _)| name);
     let console = reader.values().text(CONSOLE_HTTPS_LISTENER).map(|_| CONSOLE_LISTENER_NAME.to_owned());
-    if !bound.chain(controller_listener_names(reader)).chain(console).any(|known| known.eq_ignore_ascii_case(listener))
-    {
-        reader.warning(format!("{name} has no effect: this node has no listener {}", listener.to_ascii_uppercase()));
+    let known: Vec<String> = bound.chain(controller_listener_names(reader)).chain(console).collect();
+    if !known.iter().any(|known| known.eq_ignore_ascii_case(listener)) {
+        report_absent_listener(reader, config, name, &listener.to_ascii_uppercase(), &known);
     } else if !is_sasl && (mechanism.is_some() || !config.name.starts_with("ssl.")) {
         let restricts = ["authorizer.class.name", "allow.everyone.if.no.acl.found", "ssl.client.auth"];
         if restricts.contains(&config.name) || config.name.starts_with("vltava.") {
@@ -208,5 +208,15 @@ fn check_prefix(reader: &mut Reader, config: &ConfigDef, name: &str) {
         } else {
             reader.warning(format!("{name} has no effect with that prefix, as in Kafka"));
         }
+    }
+}
+
+/// Nodes may share a file, so a listener in the protocol map is another node's and no misspelling.
+fn report_absent_listener(reader: &mut Reader, config: &ConfigDef, name: &str, listener: &str, known: &[String]) {
+    let message = format!("{name} has no effect: this node has no listener {listener}");
+    let is_declared = security_protocols(reader).contains_key(listener) || ["SSL", "SASL"].contains(&listener);
+    match known.iter().find(|known| near_miss::is_for_listener(config.name, listener, known)) {
+        Some(meant) if !is_declared => reader.problem(format!("{message}; did you mean {meant}?")),
+        _ => reader.warning(message),
     }
 }

@@ -207,14 +207,14 @@ fn ipv6_addresses_are_read_with_brackets() {
 #[test]
 fn misspelt_and_unhonoured_names_are_warnings() {
     check(
-        "log.retention.hour=1
+        "log.segment.byte=1
          surely.not.a.setting=1",
         expect![[r#"
             node 1 broker=true controller=true
             PLAINTEXT on localhost:9092 advertised localhost:9092
             peer PLAINTEXT on localhost:9092 advertised localhost:9092 shared=true
             voter 1@localhost:9092
-            warning: log.retention.hour is not a broker setting and is ignored; did you mean log.retention.hours?
+            warning: log.segment.byte is not a broker setting and is ignored; did you mean log.segment.bytes?
             warning: surely.not.a.setting is not a broker setting and is ignored"#]],
     );
     check(

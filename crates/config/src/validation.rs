@@ -1,12 +1,12 @@
 //! Checks names and values against the table of broker configs.
 //!
 //! Any file that Kafka starts with is accepted, with a warning for each setting that has no effect. The exceptions are
-//! security settings that would be unsafe to ignore, and unknown `vltava.*` names.
+//! security settings that would be unsafe to ignore, near misses of protective settings, and unknown `vltava.*` names.
 
 use vltava_metadata::configs::{self, ConfigDef, InvalidOverride};
 
 use crate::reader::Reader;
-use crate::{legacy, security};
+use crate::{legacy, near_miss, security};
 
 pub(super) fn check(reader: &mut Reader) {
     for (name, value) in &reader.properties.clone() {
@@ -32,11 +32,7 @@ pub(super) fn check(reader: &mut Reader) {
             None if name.starts_with("vltava.") => {
                 reader.problem(format!("{name} is not a Vltava setting{}", suggestion(name)))
             }
-            None => reader.warning(format!(
-                "{} is not a broker setting and is ignored{}",
-                name.escape_default(),
-                suggestion(name)
-            )),
+            None => report_unknown(reader, name),
         }
     }
     for conflict in configs::broker_conflicts(&reader.properties) {
@@ -48,6 +44,18 @@ pub(super) fn check(reader: &mut Reader) {
             InvalidOverride::Malformed(_) => reader.problem(invalid.to_string()),
             InvalidOverride::HostName(_) => reader.warning(invalid.to_string()),
         }
+    }
+}
+
+fn report_unknown(reader: &mut Reader, name: &str) {
+    let shown = name.escape_default();
+    match near_miss::of_unknown_name(name, &reader.properties) {
+        Some(meant) => reader.problem(format!(
+            "{shown} is not a broker setting; did you mean {}? That protects data or access, so correct the name or \
+             remove it",
+            meant.escape_default()
+        )),
+        None => reader.warning(format!("{shown} is not a broker setting and is ignored{}", suggestion(name))),
     }
 }
 

@@ -8,10 +8,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use regex::Regex;
+use vltava_types::spelling;
 
+use crate::FileAccess;
 use crate::claims::ClaimLog;
 use crate::mask::mask;
-use crate::{FileAccess, spelling};
 
 /// Advice for whatever Vltava's worker does not do.
 pub const JAVA_WORKERS: &str =

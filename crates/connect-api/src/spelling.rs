@@ -1,12 +1,8 @@
-//! Recognizes misspelt names of settings and fields.
+//! Recognizes misspelt names of fields.
+
+use vltava_types::spelling::distance;
 
 use crate::Fields;
-
-/// How many edits turn `name` into `meant`, if they are few enough for a misspelling.
-pub fn distance(name: &str, meant: &str) -> Option<usize> {
-    let distance = (name.len().abs_diff(meant.len()) <= 2).then(|| strsim::damerau_levenshtein(name, meant))?;
-    (distance <= if meant.len() < 8 { 1 } else { 2 }).then_some(distance)
-}
 
 /// The field that is not listed, and that `name` most likely stands for. Case and underscores add no distance.
 pub fn nearest_field<'a>(name: &str, fields: &'a Fields, listed: &[String]) -> Option<(usize, &'a str)> {

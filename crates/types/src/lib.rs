@@ -12,6 +12,7 @@ pub mod mutation;
 mod numbers;
 mod security_protocol;
 pub mod share;
+pub mod spelling;
 mod subject;
 mod timestamp_type;
 mod transactions;

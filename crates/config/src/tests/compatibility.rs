@@ -69,6 +69,43 @@ fn an_unknown_vltava_name_is_an_error() {
 }
 
 #[test]
+fn a_near_miss_of_a_protective_setting_is_an_error() {
+    for (slip, meant) in [
+        ("log.retention.hour", "log.retention.hours"),
+        ("LOG_RETENTION_HOURS", "log.retention.hours"),
+        ("log.cleaner.policy", "log.cleanup.policy"),
+        ("min.in.sync.replica", "min.insync.replicas"),
+        ("authoriser.class.name", "authorizer.class.name"),
+        ("vlatva.node.principals", "vltava.node.principals"),
+        ("listener.name.a_b.ssl.client.aut", "listener.name.a_b.ssl.client.auth"),
+        ("listeners.name.a.ssl.client.auth", "listener.name.a.ssl.client.auth"),
+        ("listener.name.a.scram-sha-512.sasl.jass.config", "listener.name.a.scram-sha-512.sasl.jaas.config"),
+        ("listener.name.plaintxt.ssl.truststore.location", "PLAINTEXT"),
+    ] {
+        let message = refusal(&format!("{slip}=secret"));
+        assert!(message.contains(&format!("did you mean {meant}?")) && !message.contains("secret"), "{message}");
+    }
+    assert!(read("log.retention.hours=168\nlog.retention.hour=-1").is_err());
+    assert!(read("log.retention.hours=-1\nlog.retention.hour=-1").is_ok());
+}
+
+#[test]
+fn the_settings_of_other_releases_vendors_and_nodes_are_no_near_misses() {
+    let names = "log.retention.size log.flush.interval log.cleanup.interval.mins retention.ms cleanup.policy \
+        replication.factor logs.dir log4j.dir tls.client.auth tls.truststore.file security.protocol sasl.mechanism \
+        broker.port broker.list broker.users ssl.client.authentication ssl.keystore.filename ssl.truststore.filename \
+        confluent.topic.replication.factor strimzi.authorization.delegate.to.kafka.acl opa.authorizer.url \
+        listener.name.external.ssl.truststore.location listener.name.internal2.ssl.truststore.location \
+        listener.name.internals.ssl.truststore.location";
+    let listeners = "listeners=INTERNAL://:9092\nlistener.security.protocol.map=INTERNAL:PLAINTEXT,INTERNALS:SSL
+        inter.broker.listener.name=INTERNAL";
+    for name in names.split(' ') {
+        let warnings = read(&format!("{listeners}\n{name}=1")).expect(name).warnings;
+        assert!(warnings.iter().any(|warning| warning.starts_with(name)), "{name}");
+    }
+}
+
+#[test]
 fn a_topic_config_name_suggests_the_brokers() {
     assert!(read("max.message.bytes=1").unwrap().warnings[0].ends_with("did you mean message.max.bytes?"));
 }
