@@ -79,7 +79,7 @@ use quorum_controller::QuorumController;
 use reporter::Reporter;
 pub use stopped::{RecoveryPlan, StoppedNode};
 use view::BrokerView;
-pub use view::{Health, NodeView, Unready};
+pub use view::{Audience, Health, NodeView, Unready};
 
 /// A broker gives up its controlled shutdown once the quorum has been silent for this long. The whole stop then still
 /// ends well within the ten seconds of `docker stop`.

@@ -3,6 +3,7 @@
 //! The broker's counters are in [`vltava_broker::metrics`]. Everything else is read from the node at each scrape, so
 //! that an idle partition costs nothing between scrapes.
 
+mod anonymous;
 mod balancer;
 mod jobs;
 mod kafka_names;
@@ -28,6 +29,7 @@ use vltava_host::{clock, fs, output};
 use vltava_storage::LogDir;
 
 use super::view::NodeView;
+pub use anonymous::without_names;
 pub(super) use kafka_names::KafkaNames;
 use out::Out;
 use state::{ClusterState, ReplicaState};
@@ -85,6 +87,7 @@ impl fmt::Debug for Scrape {
 impl Collector for Scrape {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let out = &mut Out(&mut encoder);
+        out.gauge(anonymous::WITHHELD, "1 if this scrape lacks the series with names, which need the token", 0)?;
         process(out)?;
         logging(out)?;
         events(out)?;

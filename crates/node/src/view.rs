@@ -78,6 +78,14 @@ pub struct Health {
     pub warnings: Vec<String>,
 }
 
+/// Who reads a node's health or metrics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Audience {
+    Trusted,
+    /// May not learn the names of topics, groups, users or clients.
+    Anonymous,
+}
+
 impl NodeView {
     /// The broker, for the simulator's invariant checks.
     #[cfg(vltava_sim)]
@@ -116,8 +124,14 @@ impl NodeView {
     /// [`NodeView::readiness`], and what else keeps the broker from taking writes.
     #[must_use]
     pub fn health(&self) -> Health {
-        let mut health =
-            Health { problem: self.readiness().err().map(|unready| unready.to_string()), warnings: vec![] };
+        self.health_for(Audience::Trusted)
+    }
+
+    /// What `audience` may know of [`NodeView::health`].
+    #[must_use]
+    pub fn health_for(&self, audience: Audience) -> Health {
+        let problem = self.readiness().err().map(|unready| unready.text_for(audience));
+        let mut health = Health { problem, warnings: vec![] };
         if let Some(leader) = self.quorum.refused_leader() {
             health.problem = Some(format!(
                 "the metadata log of leader {leader} contradicts this node's, so this node's metadata is stale; see its log for the remedy"
@@ -142,7 +156,8 @@ impl NodeView {
             return health;
         }
         let image = self.quorum.images().borrow().clone();
-        health.warnings = stuck_replicas::warnings(&image, self.node_id, replicas);
+        let warnings = stuck_replicas::warnings(&image, self.node_id, replicas);
+        health.warnings = audience.details_or(warnings, "some of its replicas need an operator");
         health
     }
 
@@ -151,6 +166,26 @@ impl NodeView {
     #[must_use]
     pub fn is_quorum_lost(&self) -> bool {
         self.quorum_contact.is_lost()
+    }
+}
+
+impl Unready {
+    fn text_for(&self, audience: Audience) -> String {
+        match (self, audience) {
+            (Self::CatchingUp { count, .. }, Audience::Anonymous) => format!("{count} of its replicas are not in sync"),
+            _ => self.to_string(),
+        }
+    }
+}
+
+impl Audience {
+    /// Replaces warnings that may have names with one summary, unless the audience is trusted.
+    #[must_use]
+    pub fn details_or(self, warnings: Vec<String>, summary: &str) -> Vec<String> {
+        if self == Self::Trusted || warnings.is_empty() {
+            return warnings;
+        }
+        vec![format!("{summary}; `vltava doctor` gives the causes and the remedies")]
     }
 }
 

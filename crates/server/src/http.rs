@@ -5,9 +5,12 @@
 //! recovery. The number of connections, the size of a request's head and the lifetime of a connection are limited. At
 //! the connection limit the oldest connection is evicted, so that idle or slow clients cannot lock out a probe.
 
+mod access;
+
 use std::convert::Infallible;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -25,12 +28,13 @@ use vltava_host::log::{debug, info, warn};
 use vltava_host::net::TcpListener;
 use vltava_host::net::slots::Slot;
 use vltava_host::{net, task};
-use vltava_node::NodeView;
-use vltava_node::metrics;
+use vltava_node::{Audience, NodeView, metrics};
 use vltava_registry::Registry;
 use vltava_security::http_server::{self, Stream};
 use vltava_security::tls;
 use vltava_storage::LoadProgress;
+
+use access::Access;
 
 /// Probes and a scraper need a few connections, and each browser needs six.
 const MAX_CONNECTIONS: usize = 256;
@@ -77,14 +81,20 @@ enum Pages {
 }
 
 /// Binds the listeners and serves them in the background.
-pub async fn start(config: &BrokerConfig, phase: watch::Receiver<Phase>, console: Option<Console>) -> io::Result<()> {
+pub async fn start(
+    config: &BrokerConfig,
+    properties_file: Option<&Path>,
+    phase: watch::Receiver<Phase>,
+    console: Option<Console>,
+) -> io::Result<()> {
+    let access = Access::new(config, properties_file);
     let mut pages = console.map_or(Pages::Off, Pages::Served);
     if let Some((address, tls)) = config.console_https_listener().zip(console_tls(config)?) {
         let socket = bind(&address).await.map_err(|error| named(&error, "vltava.console.https.listener", &address))?;
         let address = local_address(&socket)?;
         info!("console at https://{address}/");
         task::spawn(tls.clone().watch());
-        task::spawn(accept(socket, Some(tls), phase.clone(), pages));
+        task::spawn(accept(socket, Some(tls), phase.clone(), pages, access.for_console()));
         pages = Pages::Moved(address.port());
     }
     let Some(HttpListener { address, is_default }) = &config.http else { return Ok(()) };
@@ -101,7 +111,7 @@ pub async fn start(config: &BrokerConfig, phase: watch::Receiver<Phase>, console
     if matches!(pages, Pages::Served(_)) {
         info!("console at http://{}/", local_address(&socket)?);
     }
-    task::spawn(accept(socket, None, phase, pages));
+    task::spawn(accept(socket, None, phase, pages, access));
     Ok(())
 }
 
@@ -124,14 +134,21 @@ fn local_address(socket: &TcpListener) -> io::Result<SocketAddr> {
     Ok(address)
 }
 
-async fn accept(socket: TcpListener, tls: Option<tls::Acceptor>, phase: watch::Receiver<Phase>, pages: Pages) {
+async fn accept(
+    socket: TcpListener,
+    tls: Option<tls::Acceptor>,
+    phase: watch::Receiver<Phase>,
+    pages: Pages,
+    access: Access,
+) {
     let spawn = |stream, peer, slot: Slot| {
         let (tls, phase, pages) = (tls.clone(), phase.clone(), pages.clone());
+        let access = access.clone();
         task::spawn(async move {
             let serving = slot.unless_evicted(async {
                 let (stream, _) = http_server::handshake(tls.as_ref(), stream, peer, "Console", true).await?;
                 // Errors of a slow or disconnected client are ignored.
-                serve(stream, &phase, &pages, &slot).await.ok()
+                serve(stream, &phase, &pages, &access, &slot).await.ok()
             });
             let _ = tokio::time::timeout(CONNECTION_TIMEOUT + LAST_REQUEST_TIMEOUT, serving).await;
         });
@@ -144,6 +161,7 @@ async fn serve(
     stream: Box<dyn Stream>,
     phase: &watch::Receiver<Phase>,
     pages: &Pages,
+    access: &Access,
     slot: &Slot,
 ) -> Result<(), hyper::Error> {
     let answer = |request: Request<Incoming>| async move {
@@ -155,7 +173,8 @@ async fn serve(
             }
             _ => {
                 let _protection = slot.protect();
-                answer(request.method(), request.uri(), phase).await.map(Body::new)
+                let audience = access.audience(request.headers()).await;
+                answer(request.method(), request.uri(), audience, phase).await.map(Body::new)
             }
         })
     };
@@ -197,14 +216,19 @@ async fn answer_for_console(
     })
 }
 
-async fn answer(method: &Method, uri: &Uri, phase: &watch::Receiver<Phase>) -> Response<Full<Bytes>> {
+async fn answer(
+    method: &Method,
+    uri: &Uri,
+    audience: Audience,
+    phase: &watch::Receiver<Phase>,
+) -> Response<Full<Bytes>> {
     if method != Method::GET && method != Method::HEAD {
         return text(StatusCode::METHOD_NOT_ALLOWED, "only GET is served\n".to_owned());
     }
     let phase = phase.borrow().clone();
     match uri.path() {
         "/livez" => text(StatusCode::OK, "live\n".to_owned()),
-        "/readyz" => readiness(&phase, uri.query() == Some("verbose")),
+        "/readyz" => readiness(&phase, audience, uri.query() == Some("verbose")),
         "/metrics" => {
             let (view, schemas) =
                 if let Phase::Up(view, schemas) = phase { (Some(view), schemas) } else { (None, None) };
@@ -212,9 +236,13 @@ async fn answer(method: &Method, uri: &Uri, phase: &watch::Receiver<Phase>) -> R
             // Many partitions take a while, and a log directory may hang.
             let encoding = task::blocking(move || {
                 let _permit = permit;
-                metrics::encode_with(view.as_ref(), |all| {
+                let text = metrics::encode_with(view.as_ref(), |all| {
                     schemas.iter().for_each(|schemas| schemas.register_metrics(all))
-                })
+                });
+                match audience {
+                    Audience::Trusted => text,
+                    Audience::Anonymous => metrics::without_names(&text),
+                }
             });
             let mut response = text(StatusCode::OK, encoding.await);
             response.headers_mut().insert(CONTENT_TYPE, OPENMETRICS.parse().expect("a header value"));
@@ -229,16 +257,16 @@ async fn answer(method: &Method, uri: &Uri, phase: &watch::Receiver<Phase>) -> R
 }
 
 /// The verdict, and a line for each warning.
-fn readiness(phase: &Phase, is_verbose: bool) -> Response<Full<Bytes>> {
+fn readiness(phase: &Phase, audience: Audience, is_verbose: bool) -> Response<Full<Bytes>> {
     let (problem, warnings) = match phase {
         Phase::Starting(progress) => {
             let forming = || "the node is starting: loading its logs or forming the metadata quorum".to_owned();
             (Some(progress.loading().map_or_else(forming, |loading| loading.to_string())), vec![])
         }
         Phase::Up(view, _) => {
-            let mut health = view.health();
+            let mut health = view.health_for(audience);
             if is_verbose {
-                health.warnings.extend(view.findings());
+                health.warnings.extend(audience.details_or(view.findings(), "the node has problems"));
             }
             (health.problem, health.warnings)
         }

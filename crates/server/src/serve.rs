@@ -2,7 +2,7 @@
 
 mod stall;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use tokio::sync::watch;
@@ -61,14 +61,14 @@ pub fn run(arguments: &ServeArguments) -> anyhow::Result<()> {
             .context("cannot start the data threads (vltava.data.threads); each needs a few open files")?;
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().thread_name("broker").enable_all().build()?;
-    let outcome = runtime.block_on(serve(read.config, initial_topics::requested()));
+    let outcome = runtime.block_on(serve(read.config, arguments.file.as_deref(), initial_topics::requested()));
     events::on_exit(outcome.is_ok());
     // Do not wait for remaining tasks, such as long-polling fetches.
     runtime.shutdown_background();
     outcome
 }
 
-async fn serve(mut config: BrokerConfig, topics: Vec<CreateTopic>) -> anyhow::Result<()> {
+async fn serve(mut config: BrokerConfig, file: Option<&Path>, topics: Vec<CreateTopic>) -> anyhow::Result<()> {
     let mut signals = Signals::new()?;
     let handover_timeout = config.lifecycle.controlled_shutdown_timeout;
     let is_broker = config.roles.broker;
@@ -76,7 +76,7 @@ async fn serve(mut config: BrokerConfig, topics: Vec<CreateTopic>) -> anyhow::Re
     let progress = LoadProgress::default();
     let (phase, phases) = watch::channel(Phase::Starting(progress.clone()));
     let registry_listener = schema_registry::bind(&mut config).await?;
-    http::start(&config, phases, crate::console::from_config(&config)?).await?;
+    http::start(&config, file, phases, crate::console::from_config(&config)?).await?;
     let start = async {
         import::run_if_requested(&config).await?;
         let discovery = Discovery::start(&mut config).await?;
