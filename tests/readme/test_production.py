@@ -221,6 +221,8 @@ def monitor(site):
     wait_for("three targets", lambda: [it["health"] for it in prometheus("targets").get("activeTargets", [])]
              == ["up"] * 3, 120, 1)
     assert prometheus("rules")["groups"]
+    wait_for("the series of a topic", lambda: "orders" in prometheus("label/topic/values"), 120, 1)
+    assert "orders" not in site.laptop.run("curl -fsS http://a.example.com:9644/metrics")
 
 
 def add_a_host(site, heading):

@@ -7,6 +7,8 @@ import shutil
 import socket
 import ssl
 import subprocess
+import urllib.error
+import urllib.request
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -125,6 +127,70 @@ def test_mistakes_change_nothing(setup, tmp_path):
         (setup / lost).rename(tmp_path / "lost")
         assert advice in setup.refused(*HOSTS, "--renew")
         (tmp_path / "lost").rename(setup / lost)
+
+
+@pytest.mark.parametrize(("line", "message"), [
+    ("log.retention.hours=2d", "Invalid value 2d"),
+    ("vltava.durabilty=flush", "did you mean vltava.durability?"),
+    ("min.insync.replica=3", "did you mean min.insync.replicas?"),
+    ("vltava.remote.storage.secret.acess.key=${directory:/etc/vltava:key}", "is not a Vltava setting"),
+    ("a=\\u12", "needs four hex digits"),
+    *((line, "sets for each host") for line in ("node.id=1", "broker.id : 1", "broker.rack=zone-a",
+                                                "process.roles=broker", "controller.quorum.voters=1@a:9093",
+                                                "advertised.listeners=CLIENT://old.example.com:9092")),
+    ("vltava.http.listener=a.example.com:9644", "every host would listen on a.example.com:9644"),
+    ("listeners=CLIENT://10.0.0.3:9092,CONTROLLER://:9093,CERTIFICATE://:9094", "every host would listen on 10.0.0.3"),
+])
+def test_broken_and_per_host_common_settings_reach_no_host(setup, line, message):
+    setup.init(*HOSTS)
+    with (setup / "common.properties").open("a") as common:
+        common.write(f"{line}\n")
+    said = setup.refused("--renew")
+    assert "common.properties" in said and message in said
+
+
+def test_common_settings_may_come_from_providers_and_unknown_ones_warn(setup):
+    setup.init(*HOSTS)
+    with (setup / "common.properties").open("a") as common:
+        for name in ("broker.rack", "listeners", "advertised.listeners", "log.retention.hours"):
+            common.write(f"{name}=${{directory:/etc/vltava:{name}}}\n")
+        common.write("num.partition=3\n")
+    setup.init()
+    assert re.findall(r"warning: (\S+)", setup.said) == ["num.partition"]
+
+
+def test_a_later_run_adds_the_metrics_token_and_changes_no_setting(setup, tmp_path):
+    setup.init(*HOSTS)
+    for token in list(setup.root.rglob("metrics.token")):
+        token.unlink()
+    assert {Path(name).name for name in setup.init()} == {"metrics.token"}
+    assert "metrics.token to Prometheus" in setup.said
+    assert not install(setup / FIRST, tmp_path / "host")
+    token = (setup / "metrics.token").read_text()
+    assert len(token) == 32 and (tmp_path / "host/etc/vltava/metrics.token").read_text() == token
+
+
+def test_a_host_names_topics_only_for_the_token_on_the_consoles_port(setup, loopback):
+    setup.init("127.0.0.1=zone-a")
+    loopback.start("127.0.0.1")
+    loopback.wait_ready("127.0.0.1")
+    admin = loopback.login("admin.properties")
+    wait_for("the login", lambda: "admin" in vltava("users", "list", *admin, code=None))
+    vltava("topics", "create", "hidden-topic", *admin)
+    context = ssl.create_default_context(cafile=setup / "ca.pem")
+    token = {"Authorization": f"Bearer {(setup / 'metrics.token').read_text()}"}
+
+    def get(url, headers):
+        request = urllib.request.Request(url, headers=headers)
+        with urllib.request.urlopen(request, timeout=60, context=context) as answer:
+            return answer.read().decode()
+
+    console = f"https://127.0.0.1:{loopback.ports[9645]}"
+    wait_for("the topic's series", lambda: "hidden-topic" in get(f"{console}/metrics", token))
+    anonymous = get(f"{console}/metrics", {})
+    assert "hidden-topic" not in anonymous and 'store="keystore"' in anonymous
+    with pytest.raises(urllib.error.HTTPError, match="401"):
+        get(f"{console}/api/topics", token)
 
 
 def test_a_removed_host_stays_removed_and_keeps_its_id(setup):
@@ -309,6 +375,7 @@ class Loopback:
         text = (own / "server.properties").read_text().replace("/etc/vltava", str(own))
         text = text.replace("/var/lib/vltava", str(self.setup.root.parent / host))
         text = text.replace("://:", f"://{address}:").replace("0.0.0.0", address)
+        shutil.copy(own / "metrics.token", self.setup.root.parent)
         serve = [binary(), "serve", self.localized(f"{host}.properties", text), "--parent", str(os.getpid())]
         node = self.cleanup.enter_context(subprocess.Popen(serve, umask=0o027))
         self.cleanup.callback(node.kill)

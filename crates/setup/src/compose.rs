@@ -9,7 +9,8 @@ use anyhow::Context as _;
 use vltava_security::tls::{AuthorityChain, CertificateAuthority};
 
 use crate::files::{self, PRIVATE, PRIVATE_DIRECTORY};
-use crate::{password, settings};
+use crate::password::{self, METRICS_TOKEN_FILE};
+use crate::settings;
 
 const BROKERS: [&str; 3] = ["broker-1", "broker-2", "broker-3"];
 const VALID_DAYS: u32 = 365;
@@ -32,6 +33,7 @@ pub fn run(directory: &Path) -> anyhow::Result<String> {
 }};
 "
     );
+    let metrics_token = metrics_token(&directory.join("prometheus"))?;
     let trusted = files::read(&directory.join("ca.pem"))?;
     for broker in BROKERS {
         let own = directory.join(broker);
@@ -41,6 +43,7 @@ pub fn run(directory: &Path) -> anyhow::Result<String> {
         files::write(&own.join("keystore.p12"), issued.key_store_pkcs12(&store_password)?, SHARED)?;
         files::write(&own.join("ca.pem"), &trusted, SHARED)?;
         files::write(&own.join("jaas.conf"), &logins, SHARED)?;
+        files::write(&own.join(METRICS_TOKEN_FILE), &metrics_token, SHARED)?;
         files::set_mode(&password_file, SHARED)?;
         files::set_mode(&own, SHARED_DIRECTORY)?;
     }
@@ -48,6 +51,15 @@ pub fn run(directory: &Path) -> anyhow::Result<String> {
     let admin_file = directory.join("admin.properties");
     files::write(&admin_file, settings::to_properties(admin), PRIVATE)?;
     Ok(format!("Clients connect with {}\n", admin_file.display()))
+}
+
+/// Prometheus mounts a directory that has nothing else.
+fn metrics_token(directory: &Path) -> anyhow::Result<String> {
+    let file = directory.join(METRICS_TOKEN_FILE);
+    let token = password::read_or_create(&file)?;
+    files::set_mode(&file, SHARED)?;
+    files::set_mode(directory, SHARED_DIRECTORY)?;
+    Ok(token)
 }
 
 fn authority(directory: &Path) -> anyhow::Result<CertificateAuthority> {

@@ -1,10 +1,11 @@
 //! `vltava init`: the files of a secured cluster's hosts and clients (ADR 34).
 //!
-//! A run reads its directory, plans, and issues all certificates in memory, so a refusal changes nothing. It then writes
+//! A run reads its directory, plans, checks the common settings, and issues all certificates in memory, so a refusal changes nothing. It then writes
 //! the authority, the password and `cluster.json`, and last the files that follow from them. The next run completes an
 //! interrupted one.
 
 mod arguments;
+mod common;
 mod contents;
 mod directory;
 mod plan;
@@ -18,7 +19,7 @@ use vltava_host::{clock, random};
 use vltava_security::tls::{AuthorityChain, CertificateAuthority};
 
 use crate::files::{self, PRIVATE};
-use crate::password::{self, ADMIN_FILE};
+use crate::password::{self, ADMIN_FILE, METRICS_TOKEN_FILE};
 use crate::settings::NODE_NAME;
 pub use arguments::InitArguments;
 use directory::{ADMIN_SETTINGS, Authorities, Authority, CLUSTER, COMMON_SETTINGS, ORIGIN, TRUST_STORE};
@@ -41,6 +42,10 @@ pub fn run(arguments: &InitArguments) -> anyhow::Result<String> {
     let now = clock::now();
     let (existing, mut authorities) = directory::read(&root, now)?;
     let plan = plan::plan(&existing, &request(arguments, given.as_ref(), &authorities)).with_context(cannot_use)?;
+    let common_file = root.join(COMMON_SETTINGS);
+    let common = files::read_if_present(&common_file)?.unwrap_or_else(|| contents::common(&plan.cluster));
+    let setting_warnings =
+        common::check(&plan.cluster, &common).with_context(|| format!("cannot use {}", common_file.display()))?;
     if let Some(number) = plan.new_authority {
         authorities.insert(number, new_authority(given, key.as_ref(), &plan)?);
     }
@@ -54,6 +59,10 @@ pub fn run(arguments: &InitArguments) -> anyhow::Result<String> {
     let has_new_password = files::read_if_present(&root.join(ADMIN_FILE))?.is_none_or(|text| text.trim().is_empty());
     let password = password::of_initial_user(&root.join(ADMIN_FILE))?;
     files::set_mode(&root.join(ADMIN_FILE), PRIVATE)?;
+    let token_file = root.join(METRICS_TOKEN_FILE);
+    let has_new_metrics_token = files::read_if_present(&token_file)?.is_none_or(|text| text.trim().is_empty());
+    let metrics_token = password::read_or_create(&token_file)?;
+    files::set_mode(&token_file, PRIVATE)?;
     if let Some(number) = plan.new_authority {
         files::write(&root.join(directory::authority_file(number)), &authorities[&number].text, PRIVATE)?;
     }
@@ -62,12 +71,10 @@ pub fn run(arguments: &InitArguments) -> anyhow::Result<String> {
     }
     files::write(&root.join(CLUSTER), serde_json::to_string_pretty(&plan.cluster)? + "\n", PRIVATE)?;
 
-    let common_file = root.join(COMMON_SETTINGS);
-    let common = files::read_if_present(&common_file)?.unwrap_or_else(|| contents::common(&plan.cluster));
     let has_new_common_settings = files::write(&common_file, &common, PRIVATE)?;
     let origin = format!("{}\n{}", plan.cluster.node_name, signing.chain.root_pem());
     let trust_store = trust_store(&plan, &authorities);
-    let shared = Shared { root: &root, plan: &plan, common, trust_store, origin, password };
+    let shared = Shared { root: &root, plan: &plan, common, trust_store, origin, password, metrics_token };
     let has_new_admin_settings = shared.write_for_admin()?;
     let mut changed = BTreeSet::new();
     for holder in &plan.holders {
@@ -81,9 +88,11 @@ pub fn run(arguments: &InitArguments) -> anyhow::Result<String> {
         plan: &plan,
         is_first_run: existing.cluster.is_none(),
         has_new_password,
+        has_new_metrics_token,
         has_new_admin_settings,
         has_new_common_settings,
         common_settings: &shared.common,
+        setting_warnings,
         removed: arguments.remove.as_deref(),
         changed,
         expiries: plan.holders.iter().filter_map(|holder| Some((holder, directory::expiry(&root, holder)?))).collect(),
@@ -197,6 +206,7 @@ struct Shared<'a> {
     trust_store: String,
     origin: String,
     password: String,
+    metrics_token: String,
 }
 
 impl Shared<'_> {
@@ -225,6 +235,7 @@ impl Shared<'_> {
         changed |= files::write(&own.join("server.properties"), settings, PRIVATE)?;
         changed |= files::write(&own.join(ORIGIN), &self.origin, PRIVATE)?;
         changed |= files::write(&own.join(ADMIN_FILE), &self.password, PRIVATE)?;
+        changed |= files::write(&own.join(METRICS_TOKEN_FILE), &self.metrics_token, PRIVATE)?;
         changed |= files::write(&own.join("vltava.service"), contents::UNIT, PRIVATE)?;
         changed |= files::write(&own.join("install"), contents::INSTALL_SCRIPT, SCRIPT)?;
         Ok(changed)

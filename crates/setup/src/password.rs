@@ -10,6 +10,9 @@ use crate::files;
 /// The name of the file with the administrator's password.
 pub const ADMIN_FILE: &str = "admin.password";
 
+/// The name of the file with the token for `/metrics`. A node looks for it beside its properties file.
+pub const METRICS_TOKEN_FILE: &str = "metrics.token";
+
 /// Reads a password, after generating one if the file is missing or empty.
 pub fn read_or_create(file: &Path) -> anyhow::Result<String> {
     let text = files::read_if_present(file)?.unwrap_or_default();

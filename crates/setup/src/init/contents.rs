@@ -49,7 +49,7 @@ controller.listener.names=CONTROLLER
 config.providers=directory
 config.providers.directory.class=org.apache.kafka.common.config.provider.DirectoryConfigProvider
 {security}
-# Metrics and probes have no login and no TLS. The console has both.
+# Port 9644 has no TLS. Metrics that name topics or groups need metrics.token. The console has TLS and a login.
 vltava.http.listener=0.0.0.0:9644
 vltava.console.https.listener=0.0.0.0:9645
 "

@@ -63,7 +63,7 @@ id vltava > /dev/null 2>&1 || useradd --system --user-group --shell /usr/sbin/no
 install -d -m 755 $etc $units/vltava.service.d
 install -d -m 750 -o vltava -g vltava /var/lib/vltava
 [ ! -e vltava ] || put vltava /usr/local/bin/vltava 755 root
-for file in origin ca.pem node.pem admin.password; do
+for file in origin ca.pem node.pem admin.password metrics.token; do
     put $file $etc/$file 640 vltava
 done
 

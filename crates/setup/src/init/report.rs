@@ -8,7 +8,7 @@ use vltava_types::TimestampMs;
 
 use super::directory::{self, ADMIN_SETTINGS, CLUSTER, COMMON_SETTINGS};
 use super::plan::{Holder, Plan, VOTERS};
-use crate::password::ADMIN_FILE;
+use crate::password::{ADMIN_FILE, METRICS_TOKEN_FILE};
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 
@@ -21,9 +21,12 @@ pub struct Report<'a> {
     pub plan: &'a Plan,
     pub is_first_run: bool,
     pub has_new_password: bool,
+    pub has_new_metrics_token: bool,
     pub has_new_admin_settings: bool,
     pub has_new_common_settings: bool,
     pub common_settings: &'a str,
+    /// What the nodes would log about their settings.
+    pub setting_warnings: BTreeSet<String>,
     pub removed: Option<&'a str>,
     /// The holders of which any file changed.
     pub changed: BTreeSet<&'a Holder>,
@@ -41,7 +44,7 @@ impl Report<'_> {
         );
         lines.push(format!("The nodes' principal is User:CN={}.", self.plan.cluster.node_name));
         let warnings = [self.certificate_warnings(), self.redundancy_warnings(), self.loss_warnings()].concat();
-        lines.extend(warnings.iter().map(|warning| format!("warning: {warning}")));
+        lines.extend(warnings.iter().chain(&self.setting_warnings).map(|warning| format!("warning: {warning}")));
         lines.extend(self.next_steps());
         lines.join("\n") + "\n"
     }
@@ -135,6 +138,10 @@ impl Report<'_> {
             let file = self.directory.join(ADMIN_SETTINGS);
             let verb = if self.is_first_run { "create" } else { "set" };
             steps.push(format!("Give {} to `vltava profile {verb} NAME --command-config`.", file.display()));
+        }
+        if self.has_new_metrics_token {
+            let file = self.directory.join(METRICS_TOKEN_FILE);
+            steps.push(format!("Give {} to Prometheus, for the metrics of topics and groups.", file.display()));
         }
         let signing = self.plan.cluster.signing_authority;
         if signing < *self.plan.trusted.end() {
