@@ -1,4 +1,4 @@
-# Three brokers with TLS, SASL and ACLs. Nodes authenticate each other by certificate.
+# Three brokers with TLS, SASL and ACLs. Nodes authenticate each other by certificate. Only this machine reaches the ports.
 #   first:               deploy/compose/make-secrets
 #   from the host:       localhost:9092,localhost:9093,localhost:9094, with secrets/admin.properties
 #   from a container:    broker-1:19092,broker-2:19092,broker-3:19092
@@ -20,8 +20,9 @@ x-environment: &environment
   KAFKA_DEFAULT_REPLICATION_FACTOR: 3
   KAFKA_MIN_INSYNC_REPLICAS: 2
   KAFKA_LOG_DIRS: /var/lib/vltava/data
-  # Metrics and probes have no authentication, and the console has no TLS. Publish the port on loopback only.
+  # This port has no TLS, so publish it on loopback only. Metrics that name topics or groups need the token.
   KAFKA_VLTAVA_HTTP_LISTENER: 0.0.0.0:9644
+  VLTAVA_METRICS_TOKEN_FILE: /etc/kafka/secrets/metrics.token
   KAFKA_VLTAVA_CONSOLE_ENABLE: "true"
   # The addresses that EXTERNAL advertises do not work inside a container.
   KAFKA_VLTAVA_CONSOLE_LISTENER_NAME: INTERNAL
@@ -43,7 +44,7 @@ services:
   broker-1:
     <<: *broker
     hostname: broker-1
-    ports: ["9092:9092", "${SCHEMA_REGISTRY_PORT:-8081}:8081", "127.0.0.1:9644:9644"]
+    ports: ["127.0.0.1:9092:9092", "127.0.0.1:${SCHEMA_REGISTRY_PORT:-8081}:8081", "127.0.0.1:9644:9644"]
     environment:
       <<: *environment
       KAFKA_NODE_ID: 1
@@ -53,7 +54,7 @@ services:
   broker-2:
     <<: *broker
     hostname: broker-2
-    ports: ["9093:9092", "127.0.0.1:9645:9644"]
+    ports: ["127.0.0.1:9093:9092", "127.0.0.1:9645:9644"]
     environment:
       <<: *environment
       KAFKA_NODE_ID: 2
@@ -63,7 +64,7 @@ services:
   broker-3:
     <<: *broker
     hostname: broker-3
-    ports: ["9094:9092", "127.0.0.1:9646:9644"]
+    ports: ["127.0.0.1:9094:9092", "127.0.0.1:9646:9644"]
     environment:
       <<: *environment
       KAFKA_NODE_ID: 3

@@ -1,8 +1,8 @@
-# Three brokers, each of which votes in the metadata quorum.
+# Three brokers, each of which votes in the metadata quorum. There is no login, so only this machine reaches the ports.
 #   from the host:       localhost:9092,localhost:9093,localhost:9094
 #   from a container:    broker-1:19092,broker-2:19092,broker-3:19092
 #   schema registry:     http://localhost:8081 (SCHEMA_REGISTRY_PORT changes it), or port 8081 of any broker
-#   web console:         http://localhost:9644, 9645 or 9646, from this machine only
+#   web console:         http://localhost:9644, 9645 or 9646
 
 x-broker: &broker
   image: vltava
@@ -27,7 +27,7 @@ services:
   broker-1:
     <<: *broker
     hostname: broker-1
-    ports: ["9092:9092", "${SCHEMA_REGISTRY_PORT:-8081}:8081", "127.0.0.1:9644:9644"]
+    ports: ["127.0.0.1:9092:9092", "127.0.0.1:${SCHEMA_REGISTRY_PORT:-8081}:8081", "127.0.0.1:9644:9644"]
     environment:
       <<: *environment
       KAFKA_NODE_ID: 1
@@ -37,7 +37,7 @@ services:
   broker-2:
     <<: *broker
     hostname: broker-2
-    ports: ["9093:9092", "127.0.0.1:9645:9644"]
+    ports: ["127.0.0.1:9093:9092", "127.0.0.1:9645:9644"]
     environment:
       <<: *environment
       KAFKA_NODE_ID: 2
@@ -47,7 +47,7 @@ services:
   broker-3:
     <<: *broker
     hostname: broker-3
-    ports: ["9094:9092", "127.0.0.1:9646:9644"]
+    ports: ["127.0.0.1:9094:9092", "127.0.0.1:9646:9644"]
     environment:
       <<: *environment
       KAFKA_NODE_ID: 3

@@ -2,7 +2,7 @@
 #   docker compose -f deploy/compose/tiered.yml up -d
 #   vltava topics create events --config remote.storage.enable=true --config local.retention.ms=60000
 #   vltava topics list --sizes
-# The web console is at http://localhost:9644, from this machine only.
+# The web console is at http://localhost:9644. There is no login, so only this machine reaches the ports.
 
 services:
   store:
@@ -28,7 +28,7 @@ services:
     image: vltava
     restart: unless-stopped
     stop_grace_period: 40s
-    ports: ["9092:9092", "127.0.0.1:9644:9644"]
+    ports: ["127.0.0.1:9092:9092", "127.0.0.1:9644:9644"]
     environment:
       KAFKA_VLTAVA_HTTP_LISTENER: 0.0.0.0:9644
       KAFKA_VLTAVA_CONSOLE_ENABLE: "true"

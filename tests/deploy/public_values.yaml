@@ -118,7 +118,7 @@ dls-controls/dls-kafka:
     maxMessageBytes: _50000000
   ours:
     serviceAccountName: default
-    external: {enabled: true, nodePort: 30200}
+    external: {enabled: true, authentication: none, nodePort: 30200}
     persistence: {enabled: false}
     config: {log.retention.hours: 6, message.max.bytes: 50000000}
     tolerations: [{key: dedicated, value: kafka, effect: NoSchedule}]
@@ -144,7 +144,7 @@ leobip/metrics-libs:
     persistence: {enabled: true, existingClaim: shared}
     externalAccess: {enabled: true, controller: {service: {type: NodePort, externalIPs: [192.0.2.7]}}}
   ours:
-    external: {enabled: true, host: 192.0.2.7, nodePort: 30091}
+    external: {enabled: true, authentication: none, host: 192.0.2.7, nodePort: 30091}
   settings: ["EXTERNAL://192.0.2.7:30092"]
 
 # This one passes its values with --set.
@@ -156,6 +156,6 @@ mrefky/kafka-longhorn:
     global: {storageClass: longhorn}
     useGlobal: true
     storage: {size: 2Gi}
-    external: {enabled: true, type: LoadBalancer, loadBalancerIPs: [192.0.2.21, 192.0.2.22, 192.0.2.23]}
+    external: {enabled: true, authentication: none, type: LoadBalancer, loadBalancerIPs: [192.0.2.21, 192.0.2.22, 192.0.2.23]}
   resources: [Service/vltava-2-external]
   settings: ["EXTERNAL://192.0.2.21:9094"]

@@ -24,7 +24,7 @@ HenokBerhanu/DREAM_1.3:
     persistence: {enabled: false}
     listeners:
       - *plain
-      - {name: external, port: 9094, type: NodePort, nodePort: 30094}
+      - {name: external, port: 9094, type: NodePort, nodePort: 30094, authentication: none}
   settings: ["EXTERNAL://192.0.2.1:30095"]
 
 carlesarnal/debezium-ocp-etc-demo:
@@ -66,7 +66,8 @@ kimzey/poc-kafka-auto-create-topic:
     listeners:
       - *plain
       - {name: tls, port: 9093}
-      - {name: external, port: 9094, tls: false, type: NodePort, nodePort: 30092, brokerNodePorts: [30101, 30102, 30103]}
+      - {name: external, port: 9094, tls: false, type: NodePort, nodePort: 30092, brokerNodePorts: [30101, 30102, 30103],
+         authentication: none}
     config: {auto.create.topics.enable: false, log.segment.bytes: 1073741824, log.retention.check.interval.ms: 300000,
              socket.request.max.bytes: 104857600, connections.max.idle.ms: 600000}
   settings: ["EXTERNAL://192.0.2.1:30101", "EXTERNAL:PLAINTEXT"]
@@ -146,7 +147,7 @@ GoogleCloudPlatform/kafka-private-service-connect:
     tls: *certificate
     controllerPort: 9090
     listeners:
-      - {name: plain, port: 9092, tls: false, type: LoadBalancer, loadBalancerNames: [b0.example.com],
+      - {name: plain, port: 9092, tls: false, type: LoadBalancer, loadBalancerNames: [b0.example.com], authentication: none,
          bootstrapHost: bootstrap.example.com, annotations: {networking.gke.io/load-balancer-type: Internal}}
       - {name: tls, port: 9093}
     config: *one_replica

@@ -85,6 +85,28 @@ def test_what_cannot_work_is_refused(values, message):
     assert done.returncode == 1 and message in done.stderr, done.stderr
 
 
+@pytest.mark.parametrize("exposure", [{"type": "NodePort", "nodePort": 30000}, {"type": "LoadBalancer"},
+                                      {"type": "Ingress"} | DOMAIN], ids=lambda exposure: exposure["type"])
+def test_a_listener_is_exposed_without_a_login_only_on_request(exposure):
+    refused = helm(second(**exposure) | TLS)
+    assert refused.returncode == 1 and "set listeners[b].authentication=none" in refused.stderr, refused.stderr
+    for choice in ("none", "certificate"):
+        render(second(**exposure, authentication=choice) | TLS)
+    render(second(**exposure) | TLS | SASL)
+
+
+def test_the_external_listener_is_open_only_on_request():
+    assert "set external.authentication=none" in helm({"external": {"enabled": True}}).stderr
+    opened = render({"external": {"enabled": True, "authentication": "none"}})
+    assert "EXTERNAL:PLAINTEXT" in opened["ConfigMap/vltava"]["data"]["server.properties"]
+
+
+def test_only_listeners_are_published():
+    resources = render(SECURED | {"external": {"enabled": True}, "console": {"enabled": True}})
+    services = [one["spec"] for one in resources.values() if one["kind"] == "Service"]
+    assert {port["port"] for spec in services if "type" in spec for port in spec["ports"]} == {9094}
+
+
 def notes(values):
     return subprocess.run([HELM, "install", "vltava", CHART, "--dry-run=client", "--values=-"],
                           input=json.dumps(values), capture_output=True, text=True, check=True).stdout
@@ -102,12 +124,13 @@ def test_the_notes_warn_of_an_authority_that_can_make_a_super_user():
 
 
 def test_named_load_balancers_can_have_one_for_bootstrapping():
-    resources = render(second(type="LoadBalancer", loadBalancerNames=list("abc"), bootstrapHost="all"))
+    resources = render(second(type="LoadBalancer", loadBalancerNames=list("abc"), bootstrapHost="all") | SASL)
     assert resources["Service/vltava-b"]["spec"]["type"] == "LoadBalancer"
 
 
 def test_a_broker_advertises_a_forwarded_port(tmp_path):
-    resources = render(second(type="NodePort", nodePort=30000, host="a.example", advertisedPorts=[443, 444, 445]))
+    resources = render(second(type="NodePort", nodePort=30000, host="a.example", advertisedPorts=[443, 444, 445],
+                              authentication="none"))
     assert resources["Service/vltava-1-b"]["spec"]["ports"][0]["nodePort"] == 30002
     assert "B://a.example:444" in Pods(resources, tmp_path, {}).check(1)
 
@@ -139,8 +162,8 @@ def test_only_discovery_gets_a_token_and_only_for_its_services():
         return {name for name in resources if name.startswith(("Role", "ClusterRole", "ServiceAccount"))}
 
     named = CLOUD | {"name": "named", "port": 9096, "domain": "kafka.example"}
-    assert not access(render({"listeners": [INTERNAL, named]}))
-    values = {"listeners": [INTERNAL, named, CLOUD]}
+    assert not access(render(SASL | {"listeners": [INTERNAL, named]}))
+    values = SASL | {"listeners": [INTERNAL, named, CLOUD]}
     resources = render(values)
     assert access(resources) == {"ServiceAccount/vltava", "Role/vltava-load-balancers",
                                  "RoleBinding/vltava-load-balancers"}

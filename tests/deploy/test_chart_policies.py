@@ -5,6 +5,7 @@ import re
 import shutil
 import subprocess
 import time
+from pathlib import Path
 
 import kubernetes_validate
 import pytest
@@ -22,7 +23,8 @@ ALL_PODS = {"connect": {"enabled": True}, "rack": {"fromNode": True},
 MONITORED = {"metrics": {"serviceMonitor": {"enabled": True}, "prometheusRule": {"enabled": True}}}
 OPENSHIFT = "--api-versions=security.openshift.io/v1"
 SINGLE = {"replicas": 1, "voters": 1}
-BY_ADDRESS = {"enabled": True, "type": "LoadBalancer", "loadBalancerIPs": [f"192.0.2.{host}" for host in range(10, 14)]}
+BY_ADDRESS = {"enabled": True, "type": "LoadBalancer", "authentication": "none",
+              "loadBalancerIPs": [f"192.0.2.{host}" for host in range(10, 14)]}
 LOGINS = {"admin": {"username": "admin", "password": "a, b] \\ c", "controller-password": "d\\e; f"}}
 
 
@@ -182,6 +184,30 @@ def test_the_network_policy_admits_only_brokers_as_nodes(is_open):
                 for rule in resources["NetworkPolicy/vltava"]["spec"]["ingress"] for port in rule["ports"]}
     clients = pods.keys() - (set() if is_open else {"stranger"})
     assert admitted == {9093: {"StatefulSet/vltava"}, 9092: clients, 8081: clients, 9644: clients}
+
+
+def test_with_acls_the_brokers_and_the_service_monitor_share_a_token():
+    def token_of(resources):
+        """The Secret and its entry, on which both must agree."""
+        pod = templates(resources)["StatefulSet/vltava"]["spec"]
+        [broker] = pod["containers"]
+        [file] = [Path(one["value"]) for one in broker["env"] if one["name"] == "VLTAVA_METRICS_TOKEN_FILE"]
+        [mount] = [one["name"] for one in broker["volumeMounts"] if one["mountPath"] == str(file.parent)]
+        [secret] = [one["secret"]["secretName"] for one in pod["volumes"] if one["name"] == mount]
+        [endpoint] = resources["ServiceMonitor/vltava"]["spec"]["endpoints"]
+        assert endpoint["authorization"] == {"credentials": {"name": secret, "key": file.name}}
+        return secret, file.name
+
+    monitor = {"serviceMonitor": {"enabled": True, "namespace": "monitoring"}}
+    values = {"sasl": {"secretName": "admin"}, "metrics": monitor}
+    assert token_of(render(values)) == ("vltava-metrics", "token")
+    secrets = [one for one in yaml.safe_load_all(helm(values).stdout) if one and one["kind"] == "Secret"]
+    assert {one["metadata"]["namespace"] for one in secrets} == {"default", "monitoring"}
+    assert secrets[0]["data"] == secrets[1]["data"] != render(values)["Secret/vltava-metrics"]["data"]
+
+    named = render(values | {"metrics": monitor | {"tokenSecretName": "mine"}})
+    assert token_of(named) == ("mine", "token") and "Secret/vltava-metrics" not in named
+    assert "Secret/vltava-metrics" not in render({"metrics": monitor})
 
 
 def test_the_chart_has_a_copy_of_the_alerts():

@@ -1,5 +1,6 @@
 """The values of each released chart still render the same resources, and harmful upgrades are refused."""
 
+import copy
 import json
 import shutil
 import tarfile
@@ -16,7 +17,8 @@ EVERYTHING = SECURED | {
     "console": {"enabled": True}, "external": {"enabled": True}, "podLabels": {"team": "a"},
     "image": {"repository": "registry.example/vltava", "pullSecrets": ["registry"]},
 }
-BALANCED = {"external": {"enabled": True, "type": "LoadBalancer", "domain": "kafka.example"}, "voters": 1}
+BALANCED = {"external": {"enabled": True, "type": "LoadBalancer", "domain": "kafka.example", "authentication": "none"},
+            "voters": 1}
 BY_NAME = {"sasl": {"secretName": "admin"}, "networkPolicy": {"enabled": True, "allowExternal": False},
            "provisioning": {"enabled": True, "file": "topics: []"},
            "external": {"enabled": True, "type": "LoadBalancer", "host": "unused.example", "annotations": {"a": "b"},
@@ -24,7 +26,8 @@ BY_NAME = {"sasl": {"secretName": "admin"}, "networkPolicy": {"enabled": True, "
                         "loadBalancerAnnotations": [{"n": n} for n in "012"],
                         "loadBalancerSourceRanges": ["10.0.0.0/8"]}}
 BY_HOST = {"tls": {"secretName": "tls", "combinedKey": "both.pem"},
-           "external": {"enabled": True, "host": "nodes.example", "nodePort": 31000, "domain": "unused.example"}}
+           "external": {"enabled": True, "host": "nodes.example", "nodePort": 31000, "domain": "unused.example",
+                        "authentication": "none"}}
 #: A parent chart's values, which the released charts ignored.
 PARENT = {"global": {"imageRegistry": "mirror.example", "imagePullSecrets": "parent", "storageClass": "fast",
                      "compatibility": True}}
@@ -43,9 +46,12 @@ def comparable(resource, released):
 @each_release
 @pytest.mark.parametrize(("release", "values"), [("vltava", PARENT), ("shop", EVERYTHING), ("my-vltava-1", BALANCED)])
 def test_the_resources_stay(released, release, values):
+    # The released charts opened `external` without being asked to.
+    former = copy.deepcopy(values)
+    former.get("external", {}).pop("authentication", None)
     before, after = ({name: comparable(one, released)
-                      for name, one in render(values, chart=chart, release=release).items()}
-                     for chart in (released, CHART))
+                      for name, one in render(given, chart=chart, release=release).items()}
+                     for chart, given in ((released, former), (CHART, values)))
     assert after == before
 
 
@@ -63,7 +69,11 @@ def test_reused_values_need_no_new_default(released, tmp_path):
     values = EVERYTHING | {"networkPolicy": {"enabled": True}, "provisioning": {"enabled": True, "file": "topics: []"},
                            "metrics": {"serviceMonitor": {"enabled": True}, "prometheusRule": {"enabled": True}}}
     for some in ({}, values):
-        assert render(some, chart=tmp_path / "vltava") == render(some)
+        reused, fresh = render(some, chart=tmp_path / "vltava"), render(some)
+        for resources in (reused, fresh):
+            # Without a cluster to look it up in, each rendering has a new token.
+            resources.get("Secret/vltava-metrics", {}).pop("data", None)
+        assert reused == fresh
 
 
 @pytest.fixture(scope="module")

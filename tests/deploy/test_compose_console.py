@@ -1,4 +1,4 @@
-"""The compose files turn the console on, and keep it from other machines."""
+"""The compose files turn the console on, and keep all ports from other machines."""
 
 from pathlib import Path
 
@@ -18,3 +18,10 @@ def test_every_broker_publishes_its_console_on_loopback_only(file, count):
     for broker in brokers:
         assert broker["environment"]["KAFKA_VLTAVA_CONSOLE_ENABLE"] == "true"
         assert broker["environment"]["KAFKA_VLTAVA_HTTP_LISTENER"] == "0.0.0.0:9644"
+
+
+@pytest.mark.parametrize("file", sorted(COMPOSE.glob("*.yml")), ids=lambda file: file.name)
+def test_every_port_is_published_on_loopback_only(file):
+    for service in yaml.safe_load(file.read_text())["services"].values():
+        assert "network_mode" not in service
+        assert [port for port in service.get("ports", []) if not port.startswith("127.0.0.1:")] == []

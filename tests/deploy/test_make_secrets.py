@@ -52,6 +52,9 @@ def test_the_authority_and_the_passwords_of_release_0_1_5_are_kept(tmp_path):
     assert {path: path.read_bytes() for path in before} == before
     assert verify(secrets / "broker-1", tmp_path) == "subject=CN=broker-1"
     assert 'user_admin="0123abcd";' in (secrets / "broker-3/jaas.conf").read_text()
+    token = (secrets / "prometheus/metrics.token").read_text()
+    make_secrets(secrets, tmp_path)
+    assert [path.read_text() for path in secrets.glob("*/metrics.token")] == [token] * 4
 
 
 def test_without_a_recent_vltava_the_image_writes_files_that_only_the_containers_can_read(tmp_path):
@@ -66,4 +69,5 @@ def test_without_a_recent_vltava_the_image_writes_files_that_only_the_containers
     assert verify(secrets / "broker-2", tmp_path) == "subject=CN=broker-2"
     assert [path.stat().st_mode & 0o777 for path in (secrets, secrets / "ca.key", secrets / "broker-2")] == [
         0o700, 0o600, 0o755]
-    assert {path.stat().st_mode & 0o777 for path in secrets.glob("broker-*/*")} == {0o644}
+    assert {path.stat().st_mode & 0o777 for path in secrets.glob("*/*")} == {0o644}
+    assert (secrets / "prometheus").stat().st_mode & 0o777 == 0o755

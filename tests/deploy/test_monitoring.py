@@ -86,16 +86,14 @@ def promtool() -> str:
 
 
 class Prometheus:
-    def __init__(self, directory: Path, cluster: Cluster):
-        """With the repository's files; only the names of the compose network are replaced."""
+    def __init__(self, directory: Path, ports: list[int]):
+        """With the files in `directory`; only the names of the compose network are replaced."""
         self.port = free_ports(1)[0]
-        config = yaml.safe_load((PROMETHEUS / "prometheus.yml").read_text())
+        config = yaml.safe_load((directory / "prometheus.yml").read_text())
         targets = config["scrape_configs"][0]["static_configs"][0]["targets"]
-        assert len(targets) == len(cluster.brokers)
-        targets[:] = [f"127.0.0.1:{broker.http_port}" for broker in cluster.brokers]
+        assert len(targets) == len(ports)
+        targets[:] = [f"127.0.0.1:{port}" for port in ports]
         config["global"] = {"scrape_interval": "1s", "evaluation_interval": "1s"}
-        directory.mkdir()
-        shutil.copy(PROMETHEUS / "alerts.yml", directory)
         (directory / "prometheus.yml").write_text(yaml.safe_dump(config))
         with (directory / "log").open("w") as log:
             self.process = subprocess.Popen(
@@ -136,7 +134,8 @@ def cluster(tmp_path):
 
 @pytest.fixture
 def prometheus(tmp_path, cluster):
-    prometheus = Prometheus(tmp_path / "prometheus", cluster)
+    directory = shutil.copytree(PROMETHEUS, tmp_path / "prometheus")
+    prometheus = Prometheus(directory, [broker.http_port for broker in cluster.brokers])
     yield prometheus
     prometheus.stop()
 

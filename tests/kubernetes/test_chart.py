@@ -181,8 +181,8 @@ def test_default_values_then_tls_behind_load_balancers_then_sasl(cluster):
         assert http(f"http://{min(brokers.addresses())}:9644/api/topics")[0] == 404
 
         store_certificate(brokers, "plain")
-        values = {"tls": {"secretName": "tls"},
-                  "external": {"enabled": True, "type": "LoadBalancer", "domain": "kafka.example"}}
+        external = {"enabled": True, "type": "LoadBalancer", "domain": "kafka.example"}
+        values = {"tls": {"secretName": "tls"}, "external": external | {"authentication": "none"}}
         for refused in (values, {"voters": 1}):
             with pytest.raises(CommandFailed, match="a rolling update cannot change the quorum"):
                 chart.install("vltava", "plain", refused)
@@ -195,7 +195,7 @@ def test_default_values_then_tls_behind_load_balancers_then_sasl(cluster):
         read_kept(f"security.protocol=SSL\nssl.truststore.location={certificates.shared().certificate}\n")
 
         store_secret(brokers, "admin", {"username": "admin", "password": PASSWORD})
-        chart.install("vltava", "plain", {**values, "sasl": {"secretName": "admin"}})
+        chart.install("vltava", "plain", {**values, "external": external, "sasl": {"secretName": "admin"}})
         brokers.wait_rolled_out()
         brokers.wait_ready()
         read_kept(login("admin", PASSWORD))

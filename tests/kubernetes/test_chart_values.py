@@ -62,7 +62,7 @@ def test_a_release_name_that_cannot_name_a_service_is_refused(release):
 def test_text_stays_text():
     resources = render({
         "podAnnotations": {"note": TEXT}, "nodeSelector": {"disk": "true"}, "tls": {"secretName": "123"},
-        "external": {"enabled": True, "annotations": {"note": TEXT}},
+        "external": {"enabled": True, "authentication": "none", "annotations": {"note": TEXT}},
     })
     assert pod(resources)["metadata"]["annotations"]["note"] == TEXT
     assert pod(resources)["spec"]["nodeSelector"] == {"disk": "true"}
@@ -115,7 +115,7 @@ def test_pods_can_have_a_cloud_identity():
 
 
 def test_only_a_change_that_brokers_read_at_start_restarts_them():
-    external = {"enabled": True}
+    external = {"enabled": True, "authentication": "none"}
     before = pod(render({"external": external}))
     assert pod(render({"external": external, "replicas": 5})) == before
     assert pod(render({"external": {**external, "nodePort": 31000}})) != before

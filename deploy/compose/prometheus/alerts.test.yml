@@ -456,3 +456,18 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: "the balancer is paused, so it replaces no lost replica; run vltava balancer resume"
+
+  - name: a scrape without the token alerts
+    interval: 1m
+    input_series:
+      - series: vltava_metrics_withheld{instance="a"}
+        values: 1x15 0x5
+    alert_rule_test:
+      - alertname: MetricsWithheld
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: "a withholds the series of topics and groups; give Prometheus the metrics token"
+      - alertname: MetricsWithheld
+        eval_time: 18m

@@ -98,7 +98,7 @@ sasl:
 #     tls: true
 #     # A Secret with tls.crt and tls.key, which this listener presents instead of those in tls.secretName.
 #     tlsSecretName: ""
-#     # none, sasl or certificate. By default sasl if sasl.secretName is set.
+#     # none, sasl or certificate. By default sasl if sasl.secretName is set. Without that, only an Internal listener has a default.
 #     authentication: sasl
 #     # sasl: by default both SCRAM mechanisms. PLAIN and OAUTHBEARER take their settings from `config`.
 #     saslMechanisms: []
@@ -131,6 +131,8 @@ external:
   enabled: false
   # NodePort or LoadBalancer.
   type: NodePort
+  # Required unless sasl.secretName is set: certificate, or none, which admits everyone who can connect.
+  # authentication: sasl
   # NodePort: clients bootstrap at this port. Broker N has the port nodePort + 1 + N.
   nodePort: 30092
   # NodePort: the name or IPv4 address that brokers advertise. Empty means the address of each pod's node.
@@ -214,6 +216,9 @@ provisioning:
 
 # Resources for the Prometheus Operator, which selects them by `labels`. An empty namespace means the release's.
 metrics:
+  # With ACLs, the series that name topics or groups need a token: the entry `token` of this Secret, which a ServiceMonitor
+  # also needs in its own namespace. By default the chart generates <name>-metrics for the ServiceMonitor.
+  tokenSecretName: ""
   serviceMonitor:
     enabled: false
     namespace: ""

@@ -8,7 +8,7 @@ known:
        podLabels, podSecurityContext, priorityClassName, provisioning, rack, replicas, resources, sasl, scaling, schemaRegistry,
        serviceAccountName, storage, tieredStorage, tls, tolerations, topologySpreadConstraints, useGlobal, voters]
   image: [digest, pullPolicy, pullSecrets, registry, repository, tag]
-  metrics: [prometheusRule, serviceMonitor]
+  metrics: [prometheusRule, serviceMonitor, tokenSecretName]
   metrics.prometheusRule: [enabled, labels, namespace]
   metrics.serviceMonitor: [enabled, interval, labels, metricRelabelings, namespace, relabelings, scrapeTimeout]
   networkPolicy: [allowExternal, allowExternalEgress, enabled, extraEgress, extraIngress, ingressNSMatchLabels,
@@ -38,7 +38,7 @@ advice:
   - values: tls\..*
     instead: use tls.secretName, a Secret with tls.crt, tls.key and ca.crt
   - values: externalAccess
-    instead: use external.enabled and external.type; load balancers are discovered unless you set external.loadBalancerIPs or external.domain
+    instead: use external.enabled and external.type, with sasl.secretName or external.authentication; load balancers are discovered unless you set external.loadBalancerIPs or external.domain
   - values: service|containerPorts|extraContainerPorts|hostNetwork
     instead: use listeners for other ports, and external for access from outside
   - values: zookeeper.*|externalZookeeper|.*[kK]raft.*|clusterId|quorumBootstrapServers|interBrokerProtocolVersion

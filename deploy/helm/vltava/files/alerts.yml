@@ -214,6 +214,14 @@ groups:
         annotations:
           summary: "the job {{ $labels.name }} of {{ $labels.instance }} is overdue; see vltava doctor"
 
+      - alert: MetricsWithheld
+        # The alerts on groups, queues, transactions, mirrors and uploads cannot fire meanwhile.
+        expr: vltava_metrics_withheld == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} withholds the series of topics and groups; give Prometheus the metrics token"
+
       - alert: RestoreCatalogStale
         expr: vltava_remote_catalog_failing == 1 and vltava_remote_store_available == 1
         for: 15m

@@ -58,6 +58,7 @@
 {{- fail (printf "extraEnvVars: %s is set by the chart" .name) }}
 {{- end }}
 {{- end }}
+{{- include "vltava.checkOpenListeners" . }}
 {{- end }}
 
 {{/* Nodes that differ in these cannot form one quorum, so a rolling update must not change them. */}}

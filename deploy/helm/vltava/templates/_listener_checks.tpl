@@ -33,6 +33,15 @@
 {{- end }}
 {{- end }}
 
+{{/* Opening a cluster takes an explicit choice. */}}
+{{- define "vltava.checkOpenListeners" -}}
+{{- range include "vltava.listeners" . | fromJsonArray }}
+{{- if .isOpenUnasked }}
+{{- fail (printf "%s: type=%s would admit clients from outside Kubernetes without a login. Set sasl.secretName or %[1]s.authentication=certificate. To admit everyone who can connect, set %[1]s.authentication=none" .path .type) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{/* Takes the root and a listener. Returns the names that must each lead to only one of its Services, as JSON. */}}
 {{- define "vltava.routedHosts" -}}
 {{- $name := include "vltava.name" (first .) }}

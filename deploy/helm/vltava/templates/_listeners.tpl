@@ -8,6 +8,7 @@ An entry has the values of `listeners`, with the defaults for `type`, `tls` and 
   hosts               what the brokers advertise, by ordinal, if the values list that
   nodePorts           the brokers' node ports, by ordinal
   ports               the ports that the brokers advertise, by ordinal, unless the type gives all the same
+  isOpenUnasked       whether it is exposed without a login, although the values do not say `authentication: none`
   discovers           whether the brokers ask the Kubernetes API for their addresses
 */}}
 {{- define "vltava.listeners" -}}
@@ -26,6 +27,7 @@ An entry has the values of `listeners`, with the defaults for `type`, `tls` and 
 {{- range $listener := $declared }}
 {{- $_ := set . "type" (.type | default "Internal") }}
 {{- $_ := set . "tls" (kindIs "bool" .tls | ternary .tls (not (empty (or .tlsSecretName $.Values.tls.secretName)))) }}
+{{- $_ := set . "isOpenUnasked" (and (ne .type "Internal") (not .authentication) (not $.Values.sasl.secretName)) }}
 {{- $_ := set . "authentication" (.authentication | default (empty $.Values.sasl.secretName | ternary "none" "sasl")) }}
 {{- $_ := set . "id" (upper .name) }}
 {{- $_ := set . "portName" (eq .name "internal" | ternary "kafka" .name) }}

@@ -70,3 +70,13 @@ class nor, safely, its registry. Those charts refused name overrides and `enable
 {{- define "vltava.readsKubernetes" -}}
 {{ if or (.Values.rack).fromNode (include "vltava.listenersThatAre" (list . "Discovering") | fromJsonArray) }}true{{ end }}
 {{- end }}
+
+{{/* The Secret with the token for /metrics. Empty unless one is named, or the ServiceMonitor needs one. */}}
+{{- define "vltava.metricsSecret" -}}
+{{- $hasAuthorizer := or (include "vltava.hasAcls" .) (get (.Values.config | default dict) "authorizer.class.name") }}
+{{- if (.Values.metrics).tokenSecretName }}
+{{- .Values.metrics.tokenSecretName }}
+{{- else if and $hasAuthorizer ((.Values.metrics).serviceMonitor).enabled }}
+{{- include "vltava.name" . }}-metrics
+{{- end }}
+{{- end }}

@@ -20,6 +20,7 @@
 {{- end }}
 {{- end }}
 {{- $secrets := dict "tls" .Values.tls.secretName "sasl" .Values.sasl.secretName "tiered-storage" (.Values.tieredStorage).secretName }}
+{{- $_ := set $secrets "metrics" (include "vltava.metricsSecret" .) }}
 {{- range $listeners }}
 {{- $_ := set $secrets (print "tls-" .name) .tlsSecretName }}
 {{- $_ := set $secrets (print "client-ca-" .name) .clientCaSecretName }}
@@ -136,6 +137,10 @@ spec:
         # For commands in `kubectl exec`. The certificate need not name localhost.
         - name: VLTAVA_BOOTSTRAP_SERVER
           value: {{ $host }}:{{ int (include "vltava.ownListener" . | fromJson).port }}
+        {{- if $secrets.metrics }}
+        - name: VLTAVA_METRICS_TOKEN_FILE
+          value: /etc/vltava/metrics/token
+        {{- end }}
         {{- include "vltava.extraItems" (list . .Values.extraEnvVars) | nindent 8 }}
       {{- include "vltava.envFrom" (list . .Values) | nindent 6 }}
       # /livez answers during log recovery, so no probe restarts a broker for that.

@@ -2,6 +2,22 @@
 {{- $labels := include "vltava.labels" . | fromYaml }}
 {{- $monitor := (.Values.metrics).serviceMonitor | default dict }}
 {{- $rule := (.Values.metrics).prometheusRule | default dict }}
+{{- $secret := include "vltava.metricsSecret" . }}
+{{- if and $secret (not .Values.metrics.tokenSecretName) }}
+{{- $token := lookup "v1" "Secret" .Release.Namespace $secret | dig "data" "token" (randAlphaNum 32 | b64enc) }}
+{{- /* A ServiceMonitor can name only a Secret of its own namespace. */}}
+{{- range list .Release.Namespace $monitor.namespace | compact | uniq }}
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ $secret }}
+  namespace: {{ quote . }}
+  labels: {{ toJson $labels }}
+data:
+  token: {{ quote $token }}
+---
+{{- end }}
+{{- end }}
 {{- if $monitor.enabled }}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
@@ -19,6 +35,10 @@ spec:
       vltava/metrics: "true"
   endpoints:
     - port: http
+      {{- with $secret }}
+      authorization:
+        credentials: {name: {{ quote . }}, key: token}
+      {{- end }}
       # The alerts and the dashboard expect this job.
       relabelings: {{ prepend ($monitor.relabelings | default list) (dict "action" "replace" "targetLabel" "job" "replacement" "vltava") | toJson }}
       {{- range $key, $value := pick $monitor "interval" "scrapeTimeout" "metricRelabelings" }}
