@@ -12,8 +12,8 @@ from records import append, expect_text, file_sink, file_source, write_pairs
 
 from harness.connect import TIMEOUT, JavaWorker
 from harness.kafka import KafkaCluster, java_command
-from harness.processes import binary, wait_for
-from harness.topics import consume
+from harness.processes import binary, running, wait_for
+from harness.topics import consume, create_topic
 
 STRING_CONVERTER = "org.apache.kafka.connect.storage.StringConverter"
 TRANSFORMS = "org.apache.kafka.connect.transforms"
@@ -171,3 +171,36 @@ def test_mirror_maker_migrates_records_settings_and_group_offsets(cluster, tmp_p
             mirror_maker.kill()
             mirror_maker.wait()
         kafka.destroy()
+
+
+@pytest.mark.long
+def test_mirror_maker_copies_a_topic_to_kafka_without_the_configs_that_kafka_refuses(cluster, tmp_path):
+    create_topic(cluster, "clicks", retention_ms="-1", vltava_durability="page-cache")
+    write_pairs(cluster, "clicks", [(b"key", b"value")], 0)
+    with running(KafkaCluster(tmp_path / "kafka", 1, offsets_topic_num_partitions="1")) as kafka:
+        internal = ["offset.storage", "status.storage", "config.storage", "checkpoints.topic", "heartbeats.topic",
+                    "offset-syncs.topic"]
+        (tmp_path / "mm2.properties").write_text(
+            "".join(f"{topic}.replication.factor = 1\n" for topic in internal)
+            + f"""
+            clusters = vltava, kafka
+            kafka.bootstrap.servers = {kafka.bootstrap}
+            vltava.bootstrap.servers = {cluster.bootstrap}
+            vltava->kafka.enabled = true
+            replication.factor = 1
+            offset.storage.partitions = 1
+            status.storage.partitions = 1
+            plugin.discovery = service_load
+        """
+        )
+        mirror_maker = subprocess.Popen(java_command(
+            "org.apache.kafka.connect.mirror.MirrorMaker", str(tmp_path / "mm2.properties"), "--clusters", "kafka"
+        ))
+        try:
+            consume(kafka, "vltava.clicks", 1)
+        finally:
+            mirror_maker.kill()
+            mirror_maker.wait()
+        admin = AdminClient({"bootstrap.servers": kafka.bootstrap})
+        (configs,) = admin.describe_configs([ConfigResource("topic", "vltava.clicks")]).values()
+        assert configs.result(TIMEOUT)["retention.ms"].value == "-1"

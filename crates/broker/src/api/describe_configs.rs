@@ -29,6 +29,12 @@ const CLIENT_METRICS_SOURCE: i8 = 7;
 /// Charged for each config that is resolved but not asked for, which bounds the time of a request with keys.
 const OMITTED_CONFIG_BYTES: usize = 128;
 
+/// The end of the client id with which MirrorMaker 2 reads its source's configs, even if the user sets `client.id`.
+const MIRROR_MAKER_CLIENT_SUFFIX: &str = "|replication-source-admin";
+
+/// The topic configs that Apache Kafka does not have.
+const FOREIGN_PREFIXES: [&str; 2] = ["vltava.", "confluent."];
+
 pub const ACCESS: Access<DescribeConfigsRequest> = Access::per_resource(&[
     (Operation::DescribeConfigs, acl::ResourceType::Topic),
     (Operation::DescribeConfigs, acl::ResourceType::Group),
@@ -124,7 +130,7 @@ fn entries(
     let own_id = context.broker.node_id;
     match ResourceType::from_code(resource.resource_type) {
         Some(ResourceType::Topic) => match topic_resource(&context.image, name)? {
-            ConfigResource::Topic(topic_id) => Ok(configs(context).describe_topic(topic_id)),
+            ConfigResource::Topic(topic_id) => Ok(topic_entries(context, topic_id)),
             _ => Ok(vec![]),
         },
         Some(ResourceType::Broker) if name.is_empty() => Ok(configs(context).describe_cluster_default()),
@@ -152,6 +158,18 @@ fn entries(
         Some(ResourceType::Group) => Ok(configs(context).describe_group(name)),
         None => refuse(format!("Unsupported resource type: {}", resource.resource_type)),
     }
+}
+
+/// MirrorMaker 2 creates each copy with the configs that it reads here. Kafka refuses a topic with one that it does not
+/// know, and may then create it on first use with none of the others, such as its retention.
+///
+/// MirrorMaker also skips read-only configs, but AKHQ silently drops changes of those. So only MirrorMaker is kept from them.
+fn topic_entries(context: &RequestContext<'_>, topic_id: TopicId) -> Vec<ConfigEntry> {
+    let mut entries = configs(context).describe_topic(topic_id);
+    if context.client_id.is_some_and(|id| id.ends_with(MIRROR_MAKER_CLIENT_SUFFIX)) {
+        entries.retain(|entry| !FOREIGN_PREFIXES.iter().any(|prefix| entry.name.starts_with(prefix)));
+    }
+    entries
 }
 
 fn client_metrics(configs: &ConfigImage) -> Vec<ConfigEntry> {
