@@ -70,6 +70,7 @@ fn small_cluster(controller: &mut Controller) -> ClusterImage {
             log_ends: vec![],
             evidence: Default::default(),
             sequence: 0,
+            min_insync_replicas: None,
         });
         image.replay_all(&controller.handle(&image, &heartbeat, 0).records);
     }

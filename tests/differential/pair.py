@@ -19,6 +19,8 @@ WEEK_MS = "604800000"
 
 #: Nothing expires or is cleaned up during a test, however slow the machine, and nothing is delayed on purpose.
 SETTINGS = {
+    # Kafka stores its default as a dynamic config. Vltava stores only a value that is set.
+    "min.insync.replicas": "1",
     "offsets.topic.num.partitions": "2",
     "transaction.state.log.num.partitions": "2",
     "transaction.state.log.min.isr": "1",

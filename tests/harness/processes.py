@@ -25,8 +25,14 @@ PORTS = range(*map(int, os.environ.get("TEST_PORTS", "20000..32000").split("..")
 #: Ports that were handed out lately, and may not be bound yet.
 RECENT_PORTS: deque[int] = deque(maxlen=len(PORTS) // 10)
 
-#: The usual production settings, for three or more brokers. Both default to 1.
+#: The usual production settings, for three or more brokers.
 REPLICATED: dict[str, Any] = {"default_replication_factor": "3", "min_insync_replicas": "2"}
+
+#: Kafka's defaults. A `Cluster` of several brokers starts from these, so that a test chooses every replica that it has.
+ONE_COPY: dict[str, Any] = {"default_replication_factor": "1", "min_insync_replicas": "1"}
+
+#: Leaves both to the brokers, whose defaults follow the size of the cluster.
+UNSET_REPLICATION: dict[str, Any] = dict.fromkeys(ONE_COPY)
 
 #: For tests that start many classic groups or measure time. By default each new group waits 3 s for more members.
 SHORT_REBALANCE_DELAY: dict[str, Any] = {"group_initial_rebalance_delay_ms": "100"}
@@ -235,13 +241,17 @@ class Cluster:
     """Brokers that vote and serve, or brokers beside nodes that only vote.
 
     With `separate_controller`, each of the `homes` after the brokers' gets a controller; by default there is one.
-    Only identity, listeners, directories and the quorum are set. `overrides` are further settings, with `_` for `.`.
+    Only identity, listeners, directories, the quorum and, for several brokers, `ONE_COPY` are set. `overrides` are
+    further settings, with `_` for `.`; None leaves one unset.
     """
 
     def __init__(self, directory: Path, brokers: int = 3, separate_controller: bool = False,
                  racks: list[str] | None = None, homes: list[Home] | None = None, log_format: str | None = "human",
-                 **overrides: str):
+                 **overrides: str | None):
         self.directory = directory
+        if brokers > 1:
+            overrides = ONE_COPY | overrides
+        dotted = {name.replace("_", "."): value for name, value in overrides.items()}
         ports = free_ports(3 * brokers)
         client_ports, http_ports, peer_ports = ports[:brokers], ports[brokers:2 * brokers], ports[2 * brokers:]
         homes = homes or [LOOPBACK] * brokers
@@ -257,7 +267,7 @@ class Cluster:
             "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT",
             "controller.listener.names": "CONTROLLER",
             "controller.quorum.voters": voters,
-            **{name.replace("_", "."): value for name, value in overrides.items()},
+            **{name: value for name, value in dotted.items() if value is not None},
         }
         for index in range(brokers):
             node_id = index + 1

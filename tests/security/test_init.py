@@ -207,7 +207,11 @@ def test_a_cluster_that_grew_from_one_host_is_warned_until_it_is_redundant(setup
     for host in HOSTS:
         setup.init(host)
     setup.init()
-    assert "loss of one voter" in setup.said and "one replica" in setup.said
+    assert "loss of one voter" in setup.said and "one replica" not in setup.said
+    with (setup / "common.properties").open("a") as common:
+        common.write("default.replication.factor=1\n")
+    setup.init()
+    assert "one replica" in setup.said
     (setup / "cluster.json").write_text((setup / "cluster.json").read_text().replace("false", "true"))
     with (setup / "common.properties").open("a") as common:
         common.write("default.replication.factor=3\n")

@@ -168,6 +168,8 @@ impl Kind {
             | MetadataRecord::Balancer(_)
             | MetadataRecord::PlannedElection { .. }
             | MetadataRecord::Lineage { .. }
+            | MetadataRecord::TopicGrowth { .. }
+            | MetadataRecord::MinInsyncOrigin(_)
             | MetadataRecord::ElectionState { .. } => Self::Topology,
         }
     }

@@ -409,6 +409,7 @@ impl<R: Replicas> Session<R> {
             log_ends,
             evidence,
             sequence: self.heartbeats,
+            min_insync_replicas: self.settings.min_insync_replicas,
         }
     }
 

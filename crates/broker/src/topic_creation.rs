@@ -117,16 +117,11 @@ impl Drop for Claim<'_> {
 /// The partition count, replication factor and configs of an automatically created topic.
 pub(crate) fn default_topic(config: &BrokerConfig, name: &str) -> CreateTopic {
     // As in Kafka, the controller's setting applies unless this broker has its own.
-    let is_set = |name| config.properties.contains_key(name);
     let mut topic = CreateTopic {
         name: name.to_owned(),
         topic_id: TopicId::from_random(random::bytes()),
-        partition_count: if is_set("num.partitions") { config.topics.default_partitions } else { -1 },
-        replication_factor: if is_set("default.replication.factor") {
-            config.topics.default_replication_factor
-        } else {
-            -1
-        },
+        partition_count: if config.values().is_set("num.partitions") { config.topics.default_partitions } else { -1 },
+        replication_factor: config.topics.default_replication_factor.unwrap_or(-1),
         assignments: BTreeMap::new(),
         configs: BTreeMap::new(),
         clamp_replication_factor: false,

@@ -131,6 +131,8 @@ pub struct LifecycleSettings {
     /// `vltava.controlled.shutdown.timeout.ms`: how long a shutdown waits for leadership to move before it proceeds
     /// anyway.
     pub controlled_shutdown_timeout: Duration,
+    /// `min.insync.replicas`, if it is set. Heartbeats report it, and the controller decides the value that applies.
+    pub min_insync_replicas: Option<i32>,
 }
 
 /// Log directories.
@@ -173,8 +175,6 @@ pub struct ReplicationSettings {
     pub leader_imbalance_check_interval: Duration,
     /// `leader.imbalance.per.broker.percentage`.
     pub leader_imbalance_per_broker_percentage: i32,
-    /// `min.insync.replicas`: the initial value of a new cluster.
-    pub min_insync_replicas: i32,
     /// `unclean.leader.election.enable`.
     pub unclean_leader_election: bool,
 }
@@ -188,8 +188,8 @@ pub struct TopicSettings {
     pub delete_enabled: bool,
     /// `num.partitions`.
     pub default_partitions: i32,
-    /// `default.replication.factor`.
-    pub default_replication_factor: i16,
+    /// `default.replication.factor`, if it is set.
+    pub default_replication_factor: Option<i16>,
 }
 
 /// Consumer groups and their topic.

@@ -156,6 +156,7 @@ fn read_lifecycle(values: Values<'_>) -> LifecycleSettings {
         session_timeout: values.millis("broker.session.timeout.ms"),
         controlled_shutdown: values.boolean("controlled.shutdown.enable"),
         controlled_shutdown_timeout: values.millis("vltava.controlled.shutdown.timeout.ms"),
+        min_insync_replicas: values.is_set("min.insync.replicas").then(|| values.int("min.insync.replicas")),
     }
 }
 
@@ -199,7 +200,6 @@ fn read_replication(reader: &mut Reader) -> ReplicationSettings {
             values.unsigned("leader.imbalance.check.interval.seconds"),
         ),
         leader_imbalance_per_broker_percentage: values.int("leader.imbalance.per.broker.percentage"),
-        min_insync_replicas: values.int("min.insync.replicas"),
         unclean_leader_election: values.boolean("unclean.leader.election.enable"),
     }
 }
@@ -209,7 +209,9 @@ fn read_topics(values: Values<'_>) -> TopicSettings {
         auto_create: values.boolean("auto.create.topics.enable"),
         delete_enabled: values.boolean("delete.topic.enable"),
         default_partitions: values.int("num.partitions"),
-        default_replication_factor: values.short("default.replication.factor"),
+        default_replication_factor: values
+            .is_set("default.replication.factor")
+            .then(|| values.short("default.replication.factor")),
     }
 }
 

@@ -35,12 +35,12 @@ const DEBEZIUM_NAMES: [(&str, &str); 7] = [
     ("ADVERTISED_PORT", "rest.advertised.port"),
 ];
 
-/// From Kafka's sample file, which Debezium's image edits.
+/// From Kafka's sample file, which Debezium's image edits. The cluster's replication factor replaces that file's 1.
 const DEBEZIUM_DEFAULTS: [(&str, &str); 4] = [
     ("status.storage.topic", "connect-status"),
-    ("config.storage.replication.factor", "1"),
-    ("offset.storage.replication.factor", "1"),
-    ("status.storage.replication.factor", "1"),
+    ("config.storage.replication.factor", "-1"),
+    ("offset.storage.replication.factor", "-1"),
+    ("status.storage.replication.factor", "-1"),
 ];
 
 const REQUIRED: [&str; 5] =

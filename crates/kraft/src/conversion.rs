@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use vltava_acl::AclBinding;
 use vltava_metadata::controller::{Controller, ControllerConfig};
 use vltava_metadata::quotas::{EntityName, IpQuota, QuotaEntity, QuotaKey, QuotaValue};
+use vltava_metadata::replica_defaults::MinInsyncOrigin;
 use vltava_metadata::{ClusterImage, MetadataRecord, PartitionRecord};
 use vltava_types::{BrokerEpoch, BrokerId, MetadataOffset};
 
@@ -80,10 +81,12 @@ impl KafkaMetadata {
     pub fn convert(&self, options: &Options) -> Converted {
         let mut converted = Converted::default();
         converted.refusals.extend(self.check_release().err());
-        let min_insync_replicas = self.min_insync_replicas(options.min_insync_replicas);
+        let min_insync_replicas = Some(self.min_insync_replicas(options.min_insync_replicas));
         let controller = Controller::new(ControllerConfig { min_insync_replicas, ..ControllerConfig::default() });
         let image = &mut converted.image;
         image.replay_all(&controller.form_cluster(image, &options.cluster_id));
+        // An operator may have set Kafka's value.
+        image.replay(&MetadataRecord::MinInsyncOrigin(MinInsyncOrigin::Unknown));
         (image.offset, image.term) = (MetadataOffset(self.end.offset), self.end.epoch.into());
         self.brokers.values().for_each(|broker| image.replay(&MetadataRecord::RegisterBroker(broker.clone())));
         let (broker_id, broker_epoch) = (BrokerId::NONE, BrokerEpoch::NONE);

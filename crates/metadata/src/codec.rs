@@ -28,6 +28,7 @@ use crate::controller::{
 use crate::elections::{ElectionState, OutageState};
 use crate::features::SupportedFeatures;
 use crate::record::{BrokerRegistration, ConfigResource, Endpoint, MetadataRecord, PartitionChange, PartitionRecord};
+use crate::replica_defaults::MinInsyncOrigin;
 use wire::{Reader, Wire, wire_enum, wire_frames, wire_struct};
 
 /// The bytes are malformed, or were written by a release that this one cannot read.
@@ -139,13 +140,15 @@ wire_frames! {
         27 version 2 => ElectionState { partition, state } if state.redundant.is_empty(),
         28 => Lineage { controller, offset },
         29 version 3 => ElectionState { partition, state },
+        30 => TopicGrowth { topic_id, is_growing },
+        31 => MinInsyncOrigin { 0: origin },
     }
 }
 
 wire_frames! {
     ControllerRequest {
         1 version 2 => RegisterBroker { 0: request },
-        2 version 5 => Heartbeat { 0: request },
+        2 version 6 => Heartbeat { 0: request },
         3 => AlterPartitions { 0: request },
         4 => CreateTopics { 0: request },
         5 => DeleteTopics { topics },
@@ -229,6 +232,7 @@ wire_struct! {
         fork_points,
     } unless default { outage since 2, redundant since 3 }
 }
+wire_enum! { MinInsyncOrigin { 0 => Unknown {}, 1 => Files {}, 2 => Operator {} } }
 wire_struct! { OutageState { lost, abandoned_epoch, is_loss_accepted, later_logs } }
 wire_enum! {
     ConfigResource {
@@ -253,6 +257,7 @@ wire_struct! {
     since 2 { log_ends = vec![] }
     since 3 { sequence = 0 }
     since 4 { evidence = LogEvidence::default() }
+    since 6 { min_insync_replicas = None }
 }
 wire_struct! {
     LogEvidence { histories, refusals, lost, sole_copies, matches, deletions, fork_points }
@@ -441,11 +446,13 @@ mod tests {
                 log_ends: vec![],
                 evidence: Default::default(),
                 sequence,
+                min_insync_replicas: None,
             })
         };
         let mut bytes = encode_request(&heartbeat(7));
         // The frame header has 7 bytes: type, version and body length.
-        let length = bytes.len() - 7 - size_of::<u64>() - encode(&LogEvidence::default()).len();
+        let newer_fields = size_of::<u64>() + encode(&LogEvidence::default()).len() + encode(&None::<i32>).len();
+        let length = bytes.len() - 7 - newer_fields;
         bytes.truncate(7 + length);
         bytes[2] = 2;
         bytes[3..7].copy_from_slice(&u32::try_from(length).expect("the body is short").to_be_bytes());

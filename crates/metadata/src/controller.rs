@@ -21,6 +21,7 @@ mod handover;
 mod heartbeats;
 mod isr;
 mod liveness;
+mod min_insync;
 pub mod mirrors;
 mod name_collisions;
 mod placement;
@@ -78,10 +79,10 @@ pub struct ControllerConfig {
     pub session_timeout_ms: i64,
     /// `num.partitions`, for topics created without a count.
     pub default_partition_count: i32,
-    /// `default.replication.factor`, for topics created without one.
-    pub default_replication_factor: i16,
-    /// The `min.insync.replicas` of a new cluster. After formation it is a dynamic config of the cluster.
-    pub min_insync_replicas: i32,
+    /// `default.replication.factor` if it is set, for topics created without one.
+    pub default_replication_factor: Option<i16>,
+    /// `min.insync.replicas` if it is set, for a new cluster. After formation it is a dynamic config of the cluster.
+    pub min_insync_replicas: Option<i32>,
     /// `unclean.leader.election.enable` of topics that do not set it, unless a cluster-wide dynamic config does.
     pub unclean_leader_election_enable: bool,
     /// `auto.leader.rebalance.enable`.
@@ -100,14 +101,15 @@ pub struct ControllerConfig {
     pub balancer_properties: BTreeMap<String, String>,
 }
 
+/// The replication factor and the minimum ISR size are set, to Kafka's defaults.
 impl Default for ControllerConfig {
     fn default() -> Self {
         Self {
             local_node: None,
             session_timeout_ms: 2000,
             default_partition_count: 1,
-            default_replication_factor: 1,
-            min_insync_replicas: 1,
+            default_replication_factor: Some(1),
+            min_insync_replicas: Some(1),
             unclean_leader_election_enable: false,
             auto_leader_rebalance_enable: true,
             leader_imbalance_check_interval_ms: 300_000,
@@ -247,7 +249,7 @@ impl Controller {
     /// Runs the periodic work. Call it about every 100 ms.
     ///
     /// To keep a decision small, it performs only the first of these that yields records: fence one broker whose
-    /// session has expired, retry pending elections, grow a topic, run the balancer, elect preferred leaders.
+    /// session has expired, retry pending elections, grow topics, run the balancer, elect preferred leaders.
     pub fn tick(&mut self, image: &ClusterImage, now_ms: i64) -> Vec<MetadataRecord> {
         self.compensate_for_pause(now_ms);
         self.sessions.set_now(now_ms);
@@ -323,6 +325,7 @@ mod tests {
             log_ends: vec![],
             evidence: Default::default(),
             sequence: 0,
+            min_insync_replicas: None,
         }
     }
 

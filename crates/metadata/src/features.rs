@@ -30,8 +30,9 @@ pub const BALANCER_VERSION: Feature = Feature { name: "balancer.version", min_le
 /// the cluster a formation id, by which its nodes refuse another cluster with the same cluster id. Level 3 records
 /// each partition's [`crate::ElectionState`], and enables `controller_mutation_rate` and `max.decompressed.message.bytes`.
 /// Level 4 records planned elections, and keeps the candidates of an ISR that its leader has not confirmed. Level 5
-/// records the absent replicas that hold no last copy ([`crate::ElectionState::redundant`]).
-pub const CONTROLLER_VERSION: Feature = Feature { name: "controller.version", min_level: 0, max_level: 5 };
+/// records the absent replicas that hold no last copy ([`crate::ElectionState::redundant`]). Level 6 records the topics
+/// that grow by default, and who decides the cluster's `min.insync.replicas` ([`crate::replica_defaults`]).
+pub const CONTROLLER_VERSION: Feature = Feature { name: "controller.version", min_level: 0, max_level: 6 };
 
 /// Eligible leader replicas (KIP-966). Every cluster has them.
 pub const ELIGIBLE_LEADER_REPLICAS_VERSION: Feature =

@@ -19,6 +19,7 @@ use crate::mirrors::MirrorsImage;
 use crate::quotas::ClientQuotas;
 use crate::record::{BrokerRegistration, ConfigResource, Endpoint, MetadataRecord, PartitionChange, PartitionRecord};
 use crate::remote::RemoteImage;
+use crate::replica_defaults::MinInsyncOrigin;
 use crate::scram::ScramCredentials;
 
 /// All committed metadata. Clones share their parts, and a change copies only the path to the changed value.
@@ -51,6 +52,9 @@ pub struct ClusterImage {
     pub successors: Arc<ImageMap<TopicPartition, BrokerId>>,
     pub balancer: Arc<BalancerImage>,
     pub lineage: Arc<Lineage>,
+    /// The topics that grow to [`crate::replica_defaults::FULL_REPLICATION_FACTOR`] as brokers join.
+    pub growing_topics: Arc<ImageMap<TopicId, ()>>,
+    pub min_insync_origin: MinInsyncOrigin,
     /// The replicas of each broker that has any, derived from `topics`.
     pub replica_counts: Arc<BTreeMap<BrokerId, usize>>,
 }
@@ -178,6 +182,13 @@ impl ClusterImage {
             MetadataRecord::PlannedElection { partition, successor: None } => {
                 Arc::make_mut(&mut self.successors).remove(partition);
             }
+            MetadataRecord::TopicGrowth { topic_id, is_growing: true } => {
+                Arc::make_mut(&mut self.growing_topics).insert(*topic_id, ());
+            }
+            MetadataRecord::TopicGrowth { topic_id, is_growing: false } => {
+                Arc::make_mut(&mut self.growing_topics).remove(topic_id);
+            }
+            MetadataRecord::MinInsyncOrigin(origin) => self.min_insync_origin = *origin,
         }
     }
 
@@ -215,6 +226,12 @@ impl ClusterImage {
                 let (resource, name, value) = (resource.clone(), name.clone(), Some(value.clone()));
                 records.push(MetadataRecord::Config { resource, name, value });
             }
+        }
+        for &topic_id in self.growing_topics.keys() {
+            records.push(MetadataRecord::TopicGrowth { topic_id, is_growing: true });
+        }
+        if self.min_insync_origin != MinInsyncOrigin::Unknown {
+            records.push(MetadataRecord::MinInsyncOrigin(self.min_insync_origin));
         }
         if self.next_producer_id != ProducerId::default() {
             records.push(MetadataRecord::ProducerIds {
@@ -361,6 +378,7 @@ impl ClusterImage {
     fn remove_topic(&mut self, topic_id: TopicId) {
         let topic = Arc::make_mut(&mut self.topics).remove(&topic_id).expect("a removed topic exists");
         Arc::make_mut(&mut self.topic_ids).remove(&topic.name);
+        Arc::make_mut(&mut self.growing_topics).remove(&topic_id);
         for (partition, image) in topic.indexed_partitions() {
             Arc::make_mut(&mut self.elections).remove(&TopicPartition { topic_id, partition });
             Arc::make_mut(&mut self.successors).remove(&TopicPartition { topic_id, partition });

@@ -25,6 +25,7 @@ mod record;
 pub mod record_access;
 pub mod recovery;
 pub mod remote;
+pub mod replica_defaults;
 pub mod scram;
 
 pub use elections::{ElectionState, LogPosition, OutageState, is_later_epoch};

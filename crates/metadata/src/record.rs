@@ -13,6 +13,7 @@ use crate::elections::ElectionState;
 use crate::mirrors::MirrorRecord;
 use crate::quotas::{IpQuota, QuotaEntity, QuotaValues};
 use crate::remote::RemoteRecord;
+use crate::replica_defaults::MinInsyncOrigin;
 use crate::scram::{ScramCredential, ScramMechanism};
 
 /// One change to the cluster's metadata.
@@ -82,6 +83,11 @@ pub enum MetadataRecord {
     /// Precedes each change: the controller's process, and the offset of the image before it. Needs
     /// `controller.version` 4.
     Lineage { controller: IncarnationId, offset: MetadataOffset },
+    /// A topic without a chosen replication factor begins or ceases to grow with the cluster. This record and the next
+    /// need `controller.version` 6.
+    TopicGrowth { topic_id: TopicId, is_growing: bool },
+    /// Records who decides the cluster's `min.insync.replicas`.
+    MinInsyncOrigin(MinInsyncOrigin),
 }
 
 /// A node as it registered with the controller.

@@ -8,6 +8,7 @@ use vltava_admin_messages::mirrors::{Failure, TopicPattern};
 use vltava_client::admin::ConfigResourceType;
 use vltava_metadata::configs::{ConfigSource, broker_config};
 use vltava_metadata::features::STREAMS_VERSION;
+use vltava_metadata::replica_defaults::FULL_REPLICATION_FACTOR;
 use vltava_protocol::make;
 use vltava_protocol::messages::{DescribeDelegationTokenRequest, DescribeLogDirsRequest};
 use vltava_protocol::versions::ApiKey;
@@ -98,7 +99,8 @@ impl Assessor<'_> {
     /// As the controller decides it.
     fn replicas(&self, source_factor: i16) -> i64 {
         let brokers = self.node.image().brokers.values().filter(|broker| broker.is_broker).count();
-        i64::from(source_factor.max(self.node.config.topics.default_replication_factor)).min(brokers as i64)
+        let default = self.node.config.topics.default_replication_factor.unwrap_or(FULL_REPLICATION_FACTOR);
+        i64::from(source_factor.max(default)).min(brokers as i64)
     }
 
     async fn groups(&mut self) -> Result<(), Failure> {

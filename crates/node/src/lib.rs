@@ -500,7 +500,7 @@ fn controller_config(config: &BrokerConfig, incarnation_id: IncarnationId) -> Co
         session_timeout_ms: millis(config.lifecycle.session_timeout),
         default_partition_count: config.topics.default_partitions,
         default_replication_factor: config.topics.default_replication_factor,
-        min_insync_replicas: config.replication.min_insync_replicas,
+        min_insync_replicas: config.lifecycle.min_insync_replicas,
         unclean_leader_election_enable: config.replication.unclean_leader_election,
         auto_leader_rebalance_enable: config.replication.auto_leader_rebalance,
         leader_imbalance_check_interval_ms: millis(config.replication.leader_imbalance_check_interval),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use vltava_admin_messages::setup::{Disk, Listener, Setup};
 use vltava_broker::config::{BrokerConfig, HostPort, SecurityProtocol};
 use vltava_host::fs;
+use vltava_metadata::replica_defaults::FULL_REPLICATION_FACTOR;
 
 use super::view::NodeView;
 
@@ -17,7 +18,7 @@ pub(super) fn describe(view: &NodeView, open_directories: BTreeSet<String>) -> S
     let http = values.text("vltava.http.listener").and_then(|address| HostPort::parse(&address));
     Setup {
         max_open_files: fs::max_open_files() as u64,
-        default_replication_factor: config.topics.default_replication_factor,
+        default_replication_factor: config.topics.default_replication_factor.unwrap_or(FULL_REPLICATION_FACTOR),
         rack: config.rack.clone(),
         listeners: listeners(config),
         has_authorizer: values.text("authorizer.class.name").is_some_and(|name| !name.is_empty()),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use vltava_metadata::PartitionImage;
 use vltava_metadata::configs::{CompressionType, TopicConfig};
 use vltava_metadata::mirrors::Phase;
 use vltava_protocol::batch::{CompressionPolicy, Origin, ValidationRules};
@@ -48,7 +49,7 @@ impl PartitionConfig {
         });
         let replication = ReplicationConfig {
             durability: if topic.flushes_before_acknowledging { Durability::Flush } else { Durability::PageCache },
-            min_in_sync_replicas: usize::try_from(topic.min_insync_replicas).unwrap_or(1).max(1),
+            min_in_sync_replicas: topic.min_insync_replicas.map(|it| usize::try_from(it).unwrap_or(1).max(1)),
             lag_time_max_ms: millis(broker.replication.replica_lag_time_max),
             session_timeout_ms: millis(broker.lifecycle.session_timeout),
         };
@@ -61,6 +62,11 @@ impl PartitionConfig {
     pub(crate) fn with_mirror_phase(mut self, mirror_phase: Option<Phase>) -> Self {
         Arc::make_mut(&mut self.log).delete_by_retention &= mirror_phase.is_none() || self.topic.tiering.is_some();
         Self { mirror_phase, ..self }
+    }
+
+    /// The `min.insync.replicas` of one of the topic's partitions.
+    pub(crate) fn min_in_sync_replicas(&self, partition: &PartitionImage) -> usize {
+        self.replication.min_in_sync_replicas.unwrap_or_else(|| partition.default_min_insync_replicas())
     }
 
     /// Applies the settings to a log.

@@ -45,8 +45,8 @@ use crate::min_isr::NotEnoughReplicas;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicationConfig {
     pub durability: Durability,
-    /// `min.insync.replicas`. The effective value is capped at [`PartitionAssignment::filled_replicas`].
-    pub min_in_sync_replicas: usize,
+    /// `min.insync.replicas`, if it is set. The effective value is capped at [`PartitionAssignment::filled_replicas`].
+    pub min_in_sync_replicas: Option<usize>,
     /// `replica.lag.time.max.ms`.
     pub lag_time_max_ms: i64,
     /// `broker.session.timeout.ms`.
@@ -78,6 +78,8 @@ pub struct PartitionAssignment {
     pub departure: Departure,
     /// The number of replicas, without new ones that a reassignment is still filling. It caps `min.insync.replicas`.
     pub filled_replicas: usize,
+    /// The minimum while `min.insync.replicas` is unset. It depends on the replication factor.
+    pub default_min_in_sync_replicas: usize,
 }
 
 /// Whether the controller plans to replace the leader. It waits for the leader's confirmation: see
@@ -764,7 +766,8 @@ impl LeaderState {
     }
 
     fn required_in_sync_replicas(&self) -> usize {
-        self.config.min_in_sync_replicas.min(self.assignment.filled_replicas)
+        let minimum = self.config.min_in_sync_replicas.unwrap_or(self.assignment.default_min_in_sync_replicas);
+        minimum.min(self.assignment.filled_replicas)
     }
 
     /// Whether only the candidates outside the ISR keep this leader from committing.

@@ -135,7 +135,7 @@ pub fn check(arguments: &ServeArguments) -> anyhow::Result<()> {
         }
     }
     text.push_str("# Topic defaults\n");
-    for entry in config.with_image(&ClusterImage::default()).describe_topic_with(&BTreeMap::new()) {
+    for entry in config.with_image(&ClusterImage::default()).describe_topic_with(&BTreeMap::new(), 1) {
         writeln!(text, "{}={}", entry.name, entry.value.unwrap_or_default().trim())?;
     }
     Ok(std::io::stdout().write_all(text.as_bytes())?)

@@ -471,6 +471,9 @@ fn properties(id: u16, options: &ClusterOptions) -> BTreeMap<String, String> {
         (quorum_key, voters.join(",")),
         ("log.dirs", log_dirs.join(",")),
         ("metadata.log.dir", log_dir(i32::from(id), 0)),
+        // A scenario that needs more sets them. Its invariants then know the minimum of every topic.
+        ("default.replication.factor", "1".to_owned()),
+        ("min.insync.replicas", "1".to_owned()),
     ]
     .into_iter()
     .map(|(key, value)| (key.to_owned(), value))

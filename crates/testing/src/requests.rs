@@ -42,5 +42,6 @@ pub fn heartbeat(broker_id: BrokerId, broker_epoch: BrokerEpoch) -> Heartbeat {
         log_ends: vec![],
         evidence: LogEvidence::default(),
         sequence: 0,
+        min_insync_replicas: None,
     }
 }

@@ -592,7 +592,7 @@ def silent(nodes):
 
 
 def test_topic_defaults_of_the_controller_apply_unless_a_broker_has_its_own(tmp_path):
-    cluster = Cluster(tmp_path, 2, separate_controller=True)
+    cluster = Cluster(tmp_path, 2, separate_controller=True, default_replication_factor=None)
     cluster.controllers[0].settings |= {"num.partitions": "4", "default.replication.factor": "2"}
     cluster.broker(2).settings["num.partitions"] = "3"
     with running(cluster):

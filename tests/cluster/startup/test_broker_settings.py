@@ -6,6 +6,7 @@ from contextlib import ExitStack
 import pytest
 
 from harness import wire
+from harness.commands import vltava
 from harness.processes import binary, wait_for
 
 
@@ -71,8 +72,10 @@ def test_tuning_of_kafkas_threads_is_stored_with_a_warning(make_cluster):
     wait_for("the warning at start-up", lambda: broker.log_text().count(warning) == 2)
 
 
-def test_a_stored_min_insync_replicas_that_overrides_the_file_is_reported(make_cluster):
-    broker = make_cluster(1).broker(1)
+def test_an_operators_min_insync_replicas_that_overrides_the_file_is_reported(make_cluster):
+    cluster = make_cluster(1)
+    vltava(cluster, "configs", "set", "broker", "default", "min.insync.replicas=1")
+    broker = cluster.broker(1)
     broker.stop()
     assert "is overridden" not in broker.log_text()
     broker.settings["min.insync.replicas"] = "2"

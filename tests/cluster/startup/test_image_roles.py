@@ -70,7 +70,7 @@ def test_debeziums_worker_has_its_images_defaults_and_precedence(check):
     assert settings(done).items() >= {
         "bootstrap.servers": "172.17.0.3:9092", "group.id": "1", "status.storage.topic": "connect-status",
         "rest.advertised.host.name": "connect", "listeners": "http://0.0.0.0:8083",
-        "config.storage.replication.factor": "1", "offset.storage.replication.factor": "3",
+        "config.storage.replication.factor": "-1", "offset.storage.replication.factor": "3",
     }.items()
     assert "only GROUP_ID changes it" in done.stderr
 

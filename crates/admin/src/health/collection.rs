@@ -14,6 +14,7 @@ use futures::future::join_all;
 use vltava_client::admin::{ConfigResourceType, EARLIEST, QuorumState, silent_voters};
 use vltava_client::{Admin, AdminError, ApiError, ClientError, Options, Security};
 use vltava_host::clock;
+use vltava_metadata::configs::ConfigSource;
 use vltava_protocol::messages::WireId as _;
 use vltava_protocol::messages::describe_configs_response::{DescribeConfigsResourceResult, DescribeConfigsResult};
 use vltava_security::tls::{CertificateInfo, DatedCertificate};
@@ -376,12 +377,16 @@ fn topic_config(topic: &DescribeConfigsResult) -> TopicConfig {
     let lags = value("min.compaction.lag.ms").parse().ok().zip(value("max.compaction.lag.ms").parse().ok());
     let overrides = topic.configs.iter().filter(|config| config.config_source == DYNAMIC_TOPIC_CONFIG);
     let retention = Retention::of(&topic.configs);
+    let is_unset_minimum = |config: &DescribeConfigsResourceResult| {
+        config.name.as_str() == "min.insync.replicas" && config.config_source == ConfigSource::Default.code()
+    };
     TopicConfig {
         compaction_lags_ms: lags.filter(|_| value("cleanup.policy").contains("compact")),
         overrides: overrides
             .filter_map(|config| Some((config.name.to_string(), config.value.as_ref()?.to_string())))
             .collect(),
         min_insync_replicas: value("min.insync.replicas").parse().unwrap_or(1),
+        is_min_insync_unset: topic.configs.iter().any(is_unset_minimum),
         deletable_segment_bytes: value("segment.bytes")
             .parse()
             .ok()

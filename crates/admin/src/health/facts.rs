@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_client::admin::{FeatureLevels, Partition, ShareOffsets};
+use vltava_metadata::replica_defaults;
 use vltava_security::tls::CertificateInfo;
 use vltava_types::HostPort;
 
@@ -196,6 +197,8 @@ pub struct PartitionState {
 #[derive(Clone, Debug, Default)]
 pub struct TopicConfig {
     pub min_insync_replicas: usize,
+    /// The value is then the highest of the topic's partitions.
+    pub is_min_insync_unset: bool,
     /// `segment.bytes`, if `retention.bytes` applies to the topic.
     pub deletable_segment_bytes: Option<i64>,
     /// `min.compaction.lag.ms` and `max.compaction.lag.ms`, if the topic is compacted.
@@ -254,6 +257,16 @@ impl ConsumerGroup {
 }
 
 impl Facts {
+    /// The `min.insync.replicas` of one partition of the topic.
+    pub fn min_insync_replicas(&self, topic: &str, state: &PartitionState) -> usize {
+        let Some(config) = self.topics.get(topic) else { return 1 };
+        if !config.is_min_insync_unset {
+            return config.min_insync_replicas;
+        }
+        let replication_factor = state.replicas.len().saturating_sub(state.adding.len());
+        config.min_insync_replicas.min(replica_defaults::min_insync_replicas(replication_factor))
+    }
+
     pub fn add_gap(&mut self, check: Check, subject: impl Into<String>, cause: Cause) {
         self.gaps.push(Gap { check, subject: subject.into(), cause });
     }

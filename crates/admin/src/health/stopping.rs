@@ -131,7 +131,7 @@ impl Effect {
         let in_sync = Vec::from_iter(state.isr.iter().filter(stays));
         // Brokers cap the setting at the number of replicas, without those that a move is still filling.
         let filled = state.replicas.iter().filter(|id| in_sync.contains(id) || !state.adding.contains(id)).count();
-        let required = facts.topics.get(topic).map_or(1, |config| config.min_insync_replicas).min(filled);
+        let required = facts.min_insync_replicas(topic, state).min(filled);
         // A partition that already refuses writes also needs the replicas that are catching up.
         let is_needed = |id: &i32| {
             let ends_recovery =

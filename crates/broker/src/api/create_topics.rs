@@ -179,18 +179,23 @@ fn describe(context: &AccessContext<'_>, name: &str, outcome: &Outcome) -> Creat
     } else if context.version >= 5 {
         result.num_partitions = detail.partition_count;
         result.replication_factor = detail.replication_factor;
-        result.configs = Some(describe_configs(context, &topic.configs));
+        result.configs = Some(describe_configs(context, &topic.configs, detail.replication_factor));
     }
     result
 }
 
 /// The response lists every config of each new topic. That is charged beforehand, while the request can still be refused.
 fn charge_configs(context: &AccessContext<'_>, topics: usize) -> bool {
-    context.budget.charge_for(&describe_configs(context, &BTreeMap::new()), topics.min(MAX_CREATED))
+    context.budget.charge_for(&describe_configs(context, &BTreeMap::new(), 1), topics.min(MAX_CREATED))
 }
 
-fn describe_configs(context: &AccessContext<'_>, overrides: &BTreeMap<String, String>) -> Vec<CreatableTopicConfigs> {
-    let entries = configs(context).describe_topic_with(overrides).into_iter().map(|entry| {
+fn describe_configs(
+    context: &AccessContext<'_>,
+    overrides: &BTreeMap<String, String>,
+    replication_factor: i16,
+) -> Vec<CreatableTopicConfigs> {
+    let entries = configs(context).describe_topic_with(overrides, replication_factor.unsigned_abs().into());
+    let entries = entries.into_iter().map(|entry| {
         make!(CreatableTopicConfigs {
             name: entry.name.into(),
             value: entry.value.map(Into::into),

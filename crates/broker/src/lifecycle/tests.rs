@@ -183,6 +183,7 @@ async fn run_under(
         session_timeout: Duration::from_millis(3000),
         controlled_shutdown: true,
         controlled_shutdown_timeout: Duration::from_secs(5),
+        min_insync_replicas: None,
     };
     let log = Arc::new(Mutex::new(String::new()));
     let started_at = Instant::now();

@@ -149,7 +149,7 @@ async fn find_target(broker: &Broker, hosted: &HostedPartition, name: &str) -> R
 
 async fn create_topic(broker: &Broker, name: &str) -> Result<(), String> {
     let mut topic = default_topic(&broker.config, name);
-    // With the default replication factor of 1, one disk would hold the only copy.
+    // With default.replication.factor=1, one disk would hold the only copy.
     topic.replication_factor = topic.replication_factor.max(broker.config.groups.offsets_topic_replication_factor);
     topic.clamp_replication_factor = true;
     topic.configs.insert(GROUP_ENABLE.to_owned(), "true".to_owned());

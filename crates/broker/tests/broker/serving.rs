@@ -761,7 +761,7 @@ async fn api_versions_in_every_version() {
     .assert_eq(&stories[0]);
     assert_eq!(stories[1], stories[0]);
     assert_eq!(stories[2], stories[0]);
-    let features = "\nbalancer.version is 2\ncontroller.version is 5\n\
+    let features = "\nbalancer.version is 2\ncontroller.version is 6\n\
          eligible.leader.replicas.version is 1\ngroup.version is 1\n\
          mirror.version is 2\nremote.storage.version is 2\nschema.version is 2\nsecurity.version is 2\n\
          share.state.version is 1\nshare.version is 2\n\

@@ -31,6 +31,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// With fewer brokers than one of these, topics cannot be created or written.
 const BROKER_COUNTS: [&str; 2] = ["default.replication.factor", "min.insync.replicas"];
 
+/// Kafka's `ConfigSource` of a value that is set nowhere.
+const DEFAULT_CONFIG_SOURCE: i8 = 5;
+
 #[derive(clap::Args)]
 pub struct Arguments {
     /// Leave alone the brokers whose hosts are not pods of this StatefulSet.
@@ -147,7 +150,9 @@ async fn broker_counts(client: &mut Client, scale_in: &ScaleIn) -> anyhow::Resul
     let described = client.admin().describe_configs(Some(id), &resources).await;
     let described = described.map_err(cannot(format!("read the settings of broker {id}")))?;
     let configs = described.iter().flat_map(|resource| &resource.configs);
-    let counts = configs.filter(|config| BROKER_COUNTS.contains(&config.name.as_str()));
+    // An unset one follows the number of brokers.
+    let set = configs.filter(|config| config.config_source != DEFAULT_CONFIG_SOURCE);
+    let counts = set.filter(|config| BROKER_COUNTS.contains(&config.name.as_str()));
     Ok(counts.filter_map(|config| Some((config.name.to_string(), config.value.as_deref()?.parse().ok()?))).collect())
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use vltava_metadata::configs::{broker_config, group_config, topic_config, topic_configs};
-use vltava_metadata::{ClusterImage, ConfigImage, ConfigResource, Endpoint};
+use vltava_metadata::{ClusterImage, ConfigImage, ConfigResource, Endpoint, replica_defaults};
 use vltava_types::{HostPort, SecurityProtocol};
 
 use super::accepted::{Translator, UNCLEAN_ELECTION, is_true};
@@ -68,13 +68,37 @@ pub fn to_kafka(image: &ClusterImage, release: Release, findings: &mut Findings)
     if !dropped.is_empty() {
         findings.note(format_args!("these dynamic configs are dropped: {}", Vec::from_iter(dropped).join(", ")));
     }
-    // With eligible leader replicas, Kafka requires a value for the whole cluster.
     if cluster_default(image, MIN_INSYNC_REPLICAS).is_none() {
-        let (name, value) = (MIN_INSYNC_REPLICAS.to_owned(), "1".to_owned());
-        entries.push(ConfigEntry { resource_type: BROKER_RESOURCE, resource_name: String::new(), name, value });
+        entries.extend(min_insync_entries(image));
     }
     translator.report(findings);
     report_unclean_elections(image, findings);
+    entries
+}
+
+/// With eligible leader replicas, Kafka requires a value for the whole cluster. An unset one here depends on the
+/// replication factor, so a topic that differs from a new one gets its own.
+fn min_insync_entries(image: &ClusterImage) -> Vec<ConfigEntry> {
+    let entry = |resource_type, resource_name: &str, value: usize| ConfigEntry {
+        resource_type,
+        resource_name: resource_name.to_owned(),
+        name: MIN_INSYNC_REPLICAS.to_owned(),
+        value: value.to_string(),
+    };
+    if !image.is_min_insync_unset() {
+        return vec![entry(BROKER_RESOURCE, "", 1)];
+    }
+    let default = replica_defaults::min_insync_replicas(image.default_replication_factor().unsigned_abs().into());
+    let mut entries = vec![entry(BROKER_RESOURCE, "", default)];
+    for topic in image.topics.values() {
+        let has_own = image.config(&ConfigResource::Topic(topic.topic_id), MIN_INSYNC_REPLICAS).is_some();
+        let highest = topic.partitions.iter().map(|partition| partition.default_min_insync_replicas()).max();
+        if let Some(value) = highest.filter(|value| *value != default)
+            && !has_own
+        {
+            entries.push(entry(TOPIC_RESOURCE, &topic.name, value));
+        }
+    }
     entries
 }
 

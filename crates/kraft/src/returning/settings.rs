@@ -110,6 +110,7 @@ pub fn properties(
     }
     set_paths(config, &referenced.working_directory, &mut file);
     fit_internal_topics(cluster, &mut file);
+    keep_default_replication_factor(cluster, &mut file);
     fit_related_settings(config, &mut file);
     let plan = nodes::Plan::new(cluster);
     let listeners = listeners::write(config, cluster, &plan, &mut file, findings);
@@ -180,6 +181,15 @@ fn fit_internal_topics(cluster: &Cluster<'_>, file: &mut File) {
         if let Some(min_isr) = min_isr {
             file.lower(min_isr, file.number(replicas));
         }
+    }
+}
+
+/// Kafka's own default would give each new topic one replica.
+fn keep_default_replication_factor(cluster: &Cluster<'_>, file: &mut File) {
+    let name = "default.replication.factor";
+    let factor = cluster.image.default_replication_factor();
+    if file.get(name).is_none() && factor > 1 {
+        file.set(name, factor);
     }
 }
 

@@ -135,7 +135,7 @@ const GENERAL: &[ConfigDef] = &[
     list("cordoned.log.dirs", "", Medium).per_broker().honoured().doc("The log directories that get no new replicas, or * for all."),
     int("default.replication.factor", "1", Medium)
         .honoured()
-        .doc("The default replication factor of new topics."),
+        .doc("The replication factor of topics that are created without one. Unset, they get up to 3 replicas, and grow as brokers join."),
     int("delete.records.purgatory.purge.interval.requests", "1", Medium),
     boolean("delete.topic.enable", "true", High).honoured().doc("Whether topics can be deleted."),
     unset_list("early.start.listeners", High),
@@ -370,7 +370,7 @@ const GENERAL: &[ConfigDef] = &[
         .at_least(1)
         .cluster_wide()
         .honoured()
-        .doc("With fewer in-sync replicas, writes with acks=all are refused."),
+        .doc("With fewer in-sync replicas, writes with acks=all are refused. Unset, it is 2 for three or more replicas."),
     int("node.id", "1", High)
         .at_least(0)
         .honoured()

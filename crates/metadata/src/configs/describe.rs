@@ -8,6 +8,7 @@ use super::source::ConfigSource;
 use super::{broker_config, broker_configs, group_configs, topic_configs};
 use crate::image::ConfigImage;
 use crate::record::ConfigResource;
+use crate::replica_defaults::{self, MIN_INSYNC_REPLICAS};
 
 /// As in Kafka, these are described only while they are set. Tools take their presence for a throttle.
 const THROTTLES: [&str; 3] = [
@@ -47,19 +48,21 @@ const BROKER_SYNONYMS: &[&[&str]] = &[
 ];
 
 impl Configs<'_> {
-    /// All configs of a topic.
+    /// All configs of a topic. An unset `min.insync.replicas` is the highest of its partitions.
     #[must_use]
     pub fn describe_topic(&self, topic_id: TopicId) -> Vec<ConfigEntry> {
         let none = ConfigImage::new();
         let overrides = self.overrides(&ConfigResource::Topic(topic_id)).unwrap_or(&none);
-        self.describe_topic_with(overrides)
+        let partitions = self.image.topic(topic_id).into_iter().flat_map(|topic| &topic.partitions);
+        let replication_factor = partitions.map(|partition| partition.replication_factor()).max().unwrap_or(1);
+        self.describe_topic_with(overrides, replication_factor)
     }
 
     /// All configs of a topic with these overrides.
     #[must_use]
-    pub fn describe_topic_with(&self, overrides: &ConfigImage) -> Vec<ConfigEntry> {
+    pub fn describe_topic_with(&self, overrides: &ConfigImage, replication_factor: usize) -> Vec<ConfigEntry> {
         let describe = |config: &ConfigDef| {
-            let resolved = self.resolve_topic_config(config, overrides);
+            let mut resolved = self.resolve_topic_config(config, overrides);
             let mut synonyms = vec![];
             if let Some(value) = overrides.get(config.name) {
                 synonyms.push(ConfigSynonym {
@@ -68,7 +71,13 @@ impl Configs<'_> {
                     source: ConfigSource::DynamicTopic,
                 });
             }
-            synonyms.extend(self.broker_synonyms(config.synonyms.iter().map(|synonym: &BrokerSynonym| synonym.name)));
+            if config.name == MIN_INSYNC_REPLICAS && self.image.is_min_insync_unset() {
+                let value = Some(replica_defaults::min_insync_replicas(replication_factor).to_string());
+                synonyms.push(ConfigSynonym { name: config.name.to_owned(), value, source: ConfigSource::Default });
+                resolved.value.clone_from(&synonyms[0].value);
+            } else {
+                synonyms.extend(self.broker_synonyms(config.synonyms.iter().map(|it: &BrokerSynonym| it.name)));
+            }
             ConfigEntry {
                 name: config.name.to_owned(),
                 value: resolved.value,
@@ -192,8 +201,8 @@ impl Configs<'_> {
             }
         }
         for name in names.filter(|name| !THROTTLES.contains(name)) {
-            if let Some(default) = broker_config(name).and_then(|config| config.default) {
-                let value = Some(default.to_owned());
+            if let Some(default) = self.broker_default(name) {
+                let value = Some(default);
                 synonyms.push(ConfigSynonym { name: name.to_owned(), value, source: ConfigSource::Default });
             }
         }

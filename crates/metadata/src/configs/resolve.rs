@@ -12,6 +12,7 @@ use super::value::ConfigValue;
 use super::{broker_config, topic_configs};
 use crate::image::{ClusterImage, ConfigImage};
 use crate::record::ConfigResource;
+use crate::replica_defaults::{self, MIN_INSYNC_REPLICAS, MinInsyncOrigin};
 
 /// All sources of config values, as one broker sees them.
 #[derive(Clone, Copy, Debug)]
@@ -40,13 +41,17 @@ impl<'a> Configs<'a> {
     /// All configs of a topic with these overrides.
     #[must_use]
     pub fn topic_with(&self, overrides: &ConfigImage) -> TopicConfig {
-        TopicConfig::from_values(|config| {
+        let mut topic = TopicConfig::from_values(|config| {
             let resolved = self.resolve_topic_config(config, overrides);
             resolved.value.and_then(|value| config.parse(&value).ok())
-        })
+        });
+        if self.image.is_min_insync_unset() && !overrides.contains_key(MIN_INSYNC_REPLICAS) {
+            topic.min_insync_replicas = None;
+        }
+        topic
     }
 
-    /// One config of a topic, such as `min.insync.replicas`.
+    /// One config of a topic, such as `retention.ms`. An unset `min.insync.replicas` is that of a single replica.
     #[must_use]
     pub fn topic_value(&self, topic_id: TopicId, name: &str) -> Option<Resolved> {
         let config = topic_configs().iter().find(|config| config.name == name)?;
@@ -59,10 +64,20 @@ impl<'a> Configs<'a> {
     pub fn broker_value(&self, name: &str) -> Resolved {
         match self.sources(name).next() {
             Some((value, source)) => Resolved { value: Some(value.to_owned()), source },
-            None => {
-                let default = broker_config(name).and_then(|config| config.default).map(str::to_owned);
-                Resolved { value: default, source: ConfigSource::Default }
+            None => Resolved { value: self.broker_default(name), source: ConfigSource::Default },
+        }
+    }
+
+    /// The value of a broker config that is set nowhere. Tools create topics with the replication factor that they read
+    /// here, so it never exceeds the number of brokers.
+    pub(super) fn broker_default(&self, name: &str) -> Option<String> {
+        match name {
+            "default.replication.factor" => Some(self.image.default_replication_factor().to_string()),
+            MIN_INSYNC_REPLICAS if self.image.is_min_insync_unset() => {
+                let replication_factor = self.image.default_replication_factor().unsigned_abs().into();
+                Some(replica_defaults::min_insync_replicas(replication_factor).to_string())
             }
+            _ => broker_config(name)?.default.map(str::to_owned),
         }
     }
 
@@ -85,6 +100,9 @@ impl<'a> Configs<'a> {
     #[must_use]
     pub fn override_warnings(&self) -> Vec<String> {
         let warning = |(name, given): (&String, &String)| {
+            if name == MIN_INSYNC_REPLICAS && self.awaits_other_files(given) {
+                return Some(format!("{name}={} takes effect once all brokers run with this value", given.trim()));
+            }
             let config = broker_config(name).filter(|config| config.applies_without_restart())?;
             let winner = self.describe_broker_config(name).synonyms.into_iter().next()?;
             let entity = match winner.source {
@@ -107,6 +125,13 @@ impl<'a> Configs<'a> {
         self.properties.iter().filter_map(warning).collect()
     }
 
+    /// Whether the cluster will take this `min.insync.replicas` from the files.
+    fn awaits_other_files(&self, given: &str) -> bool {
+        let number = |text: &str| text.trim().parse::<i32>().ok();
+        let stored = self.image.config(&ConfigResource::ClusterDefault, MIN_INSYNC_REPLICAS);
+        self.image.min_insync_origin == MinInsyncOrigin::Files && stored.and_then(number) < number(given)
+    }
+
     /// The dynamic configs of this broker, and of all brokers, that are stored and have no effect.
     #[must_use]
     pub fn ignored(&self) -> Vec<(ConfigResource, &'a str, Ignored)> {
@@ -122,6 +147,9 @@ impl<'a> Configs<'a> {
     pub(super) fn resolve_topic_config(&self, config: &ConfigDef, overrides: &ConfigImage) -> Resolved {
         if let Some(value) = overrides.get(config.name) {
             return Resolved { value: Some(value.clone()), source: ConfigSource::DynamicTopic };
+        }
+        if config.name == MIN_INSYNC_REPLICAS && self.image.is_min_insync_unset() {
+            return Resolved { value: config.default.map(str::to_owned), source: ConfigSource::Default };
         }
         // The source takes precedence over the synonym: a dynamic config overrides the file, whichever synonym it uses.
         for (source, values) in self.layers() {

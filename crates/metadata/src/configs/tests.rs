@@ -139,7 +139,7 @@ fn typed_values_follow_overrides() {
     assert_eq!(config.compression_type, CompressionType::Zstd);
     let defaults = TopicConfig::default();
     assert!(!defaults.is_compacted && defaults.is_deleted && defaults.flushes_before_acknowledging);
-    assert_eq!(defaults.min_insync_replicas, 1);
+    assert_eq!(defaults.min_insync_replicas, Some(1));
 }
 
 #[test]

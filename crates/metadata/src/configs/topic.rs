@@ -199,7 +199,7 @@ pub(super) const DEFINITIONS: &[(ConfigDef, CopyClass)] = &[
         .at_least(1)
         .synonyms(from![same_unit("min.insync.replicas")])
         .honoured()
-        .doc("With fewer in-sync replicas, writes with acks=all are refused and the high watermark stays.")
+        .doc("With fewer in-sync replicas, writes with acks=all are refused and the high watermark stays. Unset, it is 2 for three or more replicas.")
         .copied_as(CopyClass::Ordinary),
     boolean("preallocate", "false", Medium)
         .synonyms(from![same_unit("log.preallocate")])

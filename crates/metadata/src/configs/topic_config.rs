@@ -34,7 +34,8 @@ pub struct TopicConfig {
     pub message_timestamp_type: TimestampType,
     pub min_cleanable_dirty_ratio: f64,
     pub min_compaction_lag_ms: i64,
-    pub min_insync_replicas: i32,
+    /// `None` if it is unset, and so depends on each partition's replication factor.
+    pub min_insync_replicas: Option<i32>,
     pub preallocate: bool,
     /// -1 for no bound.
     pub retention_bytes: i64,
@@ -151,7 +152,7 @@ impl TopicConfig {
                 other => unreachable!("the ratio is a double in the table, not {other:?}"),
             },
             min_compaction_lag_ms: long("min.compaction.lag.ms"),
-            min_insync_replicas: int("min.insync.replicas"),
+            min_insync_replicas: Some(int("min.insync.replicas")),
             preallocate: boolean("preallocate"),
             retention_bytes: long("retention.bytes"),
             retention_ms: long("retention.ms"),

@@ -20,6 +20,12 @@ impl<'a> Values<'a> {
         Self { properties }
     }
 
+    /// Whether the properties have a valid value, so that the default does not apply.
+    #[must_use]
+    pub fn is_set(self, name: &str) -> bool {
+        broker_config(name).zip(self.properties.get(name)).is_some_and(|(config, value)| config.parse(value).is_ok())
+    }
+
     /// `None` if the value is null or empty.
     #[must_use]
     pub fn text(self, name: &str) -> Option<String> {

@@ -7,7 +7,7 @@ use vltava_types::{BrokerId, ErrorCode, TopicId, TopicPartition};
 
 use super::draft::{Draft, error};
 use super::{AlterConfigs, ConfigOperation, Controller, ControllerError, Decision};
-use super::{client_metrics, growth, mirrors, remote};
+use super::{client_metrics, growth, min_insync, mirrors, remote};
 use crate::balancer::{CORDONED_LOG_DIRS, THROTTLE, check_cordoned};
 use crate::configs::ignored::UNCLEAN_LEADER_ELECTION;
 use crate::configs::{
@@ -17,9 +17,9 @@ use crate::configs::{
 use crate::features::{BALANCER_VERSION, CONTROLLER_VERSION, SCHEMA_VERSION};
 use crate::image::{ClusterImage, ConfigImage};
 use crate::record::{ConfigResource, MetadataRecord};
+use crate::replica_defaults::MIN_INSYNC_REPLICAS;
 
 const MAX_DECOMPRESSED_RECORD: &str = "max.decompressed.message.bytes";
-const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
 type Alterations = Vec<(ConfigResource, Result<(), ControllerError>)>;
 
@@ -109,6 +109,15 @@ pub(super) fn alter_resource(
     if let ConfigResource::Topic(topic_id) = resource {
         check_topic_features(&draft.image, &after)?;
         remote::check_configs(draft, *topic_id, &draft.image.topics[topic_id].name, &after)?;
+    }
+    if *resource == ConfigResource::ClusterDefault {
+        let is_named =
+            |it: &ConfigOperation| matches!(it, ConfigOperation::Set { name, .. } if name == MIN_INSYNC_REPLICAS);
+        // A full replacement repeats the values that its caller has no interest in.
+        let is_chosen = !replace_all && operations.iter().any(is_named);
+        if is_chosen || changed.iter().any(|name| *name == MIN_INSYNC_REPLICAS) {
+            min_insync::on_set_by_operator(draft);
+        }
     }
     for name in &changed {
         let (resource, value) = (resource.clone(), after.get(*name).cloned());
@@ -354,7 +363,7 @@ fn definition(resource: &ConfigResource, name: &str) -> Option<&'static ConfigDe
 ///
 /// With a lower minimum, the high watermark may advance without the ELR, so the ELR must be cleared in the same entry.
 /// An unclean election may also have become possible.
-fn reevaluate_partitions(draft: &mut Draft<'_>, resource: &ConfigResource) {
+pub(super) fn reevaluate_partitions(draft: &mut Draft<'_>, resource: &ConfigResource) {
     let affected: Vec<TopicPartition> = match resource {
         ConfigResource::Topic(topic_id) => {
             let Some(topic) = draft.image.topic(*topic_id) else { return };

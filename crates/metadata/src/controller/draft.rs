@@ -9,6 +9,7 @@ use super::{ControllerConfig, ControllerError, Decision};
 use crate::balancer::{LoadReport, Settings};
 use crate::image::{ClusterImage, PartitionImage};
 use crate::record::{ConfigResource, MetadataRecord, PartitionChange};
+use crate::replica_defaults::MIN_INSYNC_REPLICAS;
 
 /// How long the controller waits for an absent broker before it continues without it, where that is possible.
 pub(super) const MAX_ABSENCE_MS: i64 = 60_000;
@@ -166,12 +167,22 @@ impl<'a> Draft<'a> {
         self.sessions.brokers_with_later_epochs().filter(|id| self.image.is_active(*id))
     }
 
-    /// The topic's `min.insync.replicas`, capped at [`PartitionImage::filled_replicas`].
+    /// The value in the broker's properties file, which may be none. `None` if the broker is down or has not reported.
+    pub(super) fn reported_min_insync_replicas(&self, broker_id: BrokerId) -> Option<Option<i32>> {
+        if !self.image.is_active(broker_id) || !self.has_reported_offline_logs(broker_id) {
+            return None;
+        }
+        let broker_epoch = self.image.broker(broker_id)?.broker_epoch;
+        Some(self.sessions.get(broker_id, broker_epoch)?.min_insync_replicas)
+    }
+
+    /// The partition's `min.insync.replicas`, capped at [`PartitionImage::filled_replicas`].
     pub(super) fn min_insync_replicas(&self, topic_id: TopicId, partition: &PartitionImage) -> usize {
-        let configured = self
-            .effective_config(topic_id, "min.insync.replicas")
-            .and_then(|value| value.trim().parse().ok())
-            .unwrap_or(self.config.min_insync_replicas);
+        let stored = self.effective_config(topic_id, MIN_INSYNC_REPLICAS).and_then(|value| value.trim().parse().ok());
+        if stored.is_none() && self.image.is_min_insync_unset() {
+            return partition.default_min_insync_replicas();
+        }
+        let configured = stored.or(self.config.min_insync_replicas).unwrap_or(1);
         usize::try_from(configured).unwrap_or(1).clamp(1, partition.filled_replicas().max(1))
     }
 

@@ -1,18 +1,21 @@
-//! Raises the replication factor of topics that were created with fewer live brokers than requested replicas.
+//! Raises the replication factor of topics that were created with fewer live brokers than they should have replicas.
 //!
-//! The topic config [`TARGET`] holds the requested factor until it is reached. Replicas are added by reassignment, a
-//! few partitions at a time. The replica order is chosen so that preferred leaderships spread over the new brokers.
+//! The topic config [`TARGET`] holds a requested factor until it is reached. A topic for which nobody chose a factor is
+//! in [`ClusterImage::growing_topics`] instead, which clients do not see. Replicas are added by reassignment, a few
+//! partitions at a time. The replica order is chosen so that preferred leaderships spread over the new brokers.
 
 use std::collections::BTreeMap;
 
 use vltava_types::{BrokerId, TopicId, TopicPartition};
 
-use super::Controller;
 use super::draft::Draft;
 use super::placement::place_more;
 use super::reassignment::reassign;
-use crate::image::{ClusterImage, TopicImage};
+use super::{Controller, CreateTopic};
+use crate::features::CONTROLLER_VERSION;
+use crate::image::{ClusterImage, PartitionImage, TopicImage};
 use crate::record::{ConfigResource, MetadataRecord};
+use crate::replica_defaults::FULL_REPLICATION_FACTOR;
 
 /// The topic config that holds the replication factor to grow to.
 pub(super) const TARGET: &str = "vltava.target.replication.factor";
@@ -23,45 +26,92 @@ const INTERVAL_MS: i64 = 500;
 /// The maximum number of partitions of one topic that grow at a time.
 const MAX_GROWING: usize = 16;
 
+/// The maximum number of partitions of all growing topics that copy records at a time.
+const MAX_COPYING: usize = 64;
+
 impl Controller {
-    /// Adds replicas to a few partitions of one topic, or deletes a target that has been reached.
+    /// Adds replicas to a few partitions, and deletes the targets that have been reached.
     pub(super) fn grow_topics(&mut self, image: &ClusterImage, now_ms: i64) -> Vec<MetadataRecord> {
         if self.next_growth_ms.is_some_and(|due_at_ms| now_ms < due_at_ms) {
             return vec![];
         }
         self.next_growth_ms = Some(now_ms.saturating_add(INTERVAL_MS));
+        let mut draft = Draft::new(image, &self.config, &self.sessions);
         let active = image.live_brokers().filter(|broker| image.is_active(broker.broker_id)).count();
+        let partitions = targets(image).flat_map(|(topic, _)| &topic.partitions);
+        let mut budget = MAX_COPYING.saturating_sub(partitions.filter(|it| is_copying(image, it)).count());
         for (topic, target) in targets(image) {
-            let mut draft = Draft::new(image, &self.config, &self.sessions);
-            let is_reached = topic
-                .indexed_partitions()
-                .all(|(_, partition)| !partition.is_reassigning() && partition.replicas.len() >= target);
-            if is_reached {
-                let resource = ConfigResource::Topic(topic.topic_id);
-                draft.push(MetadataRecord::Config { resource, name: TARGET.to_owned(), value: None });
-            } else {
-                grow(&mut draft, topic.topic_id, target.min(active));
-            }
-            let records = draft.into_records();
-            if !records.is_empty() {
-                return records;
+            let have_settled_at =
+                |count: usize| topic.partitions.iter().all(|it| !it.is_reassigning() && it.replicas.len() >= count);
+            if have_settled_at(target) {
+                end_growth(&mut draft, topic.topic_id);
+            } else if budget > 0 && !have_settled_at(target.min(active)) {
+                grow(&mut draft, topic.topic_id, target.min(active), &mut budget);
             }
         }
-        vec![]
+        draft.into_records()
     }
 }
 
-/// The topics that should grow, each with its target replication factor.
-fn targets(image: &ClusterImage) -> impl Iterator<Item = (&TopicImage, usize)> {
-    image.configs.iter().filter_map(|(resource, configs)| {
-        let ConfigResource::Topic(topic_id) = resource else { return None };
-        let target = configs.get(TARGET)?.trim().parse().ok().filter(|target| *target > 0)?;
-        Some((&**image.topic(*topic_id)?, target))
-    })
+/// Whether topics without a chosen replication factor can grow.
+pub(super) fn is_default_enabled(image: &ClusterImage) -> bool {
+    CONTROLLER_VERSION.level(image) >= 6
 }
 
-/// Adds replicas to partitions that have fewer than `count`.
-fn grow(draft: &mut Draft<'_>, topic_id: TopicId, count: usize) {
+/// Records that a new topic with `replication_factor` replicas should have more.
+pub(super) fn on_topic_created(draft: &mut Draft<'_>, request: &CreateTopic, replication_factor: i16) {
+    let topic_id = request.topic_id;
+    let is_chosen = request.replication_factor != -1
+        || !request.assignments.is_empty()
+        || draft.config.default_replication_factor.is_some();
+    if replication_factor < request.replication_factor {
+        let value = Some(request.replication_factor.to_string());
+        draft.push(MetadataRecord::Config {
+            resource: ConfigResource::Topic(topic_id),
+            name: TARGET.to_owned(),
+            value,
+        });
+    } else if !is_chosen && replication_factor < FULL_REPLICATION_FACTOR && is_default_enabled(&draft.image) {
+        draft.push(MetadataRecord::TopicGrowth { topic_id, is_growing: true });
+    }
+}
+
+/// Keeps the replicas that the topic has, unless it has a [`TARGET`].
+pub(super) fn end_default_growth(draft: &mut Draft<'_>, topic_id: TopicId) {
+    if draft.image.growing_topics.contains_key(&topic_id) {
+        draft.push(MetadataRecord::TopicGrowth { topic_id, is_growing: false });
+    }
+}
+
+fn end_growth(draft: &mut Draft<'_>, topic_id: TopicId) {
+    let resource = ConfigResource::Topic(topic_id);
+    if draft.image.config(&resource, TARGET).is_some() {
+        draft.push(MetadataRecord::Config { resource, name: TARGET.to_owned(), value: None });
+    }
+    end_default_growth(draft, topic_id);
+}
+
+/// The topics that should grow, each with its target replication factor. Those with a [`TARGET`] come first.
+fn targets(image: &ClusterImage) -> impl Iterator<Item = (&TopicImage, usize)> {
+    let requested = image.configs.iter().filter_map(|(resource, configs)| {
+        let ConfigResource::Topic(topic_id) = resource else { return None };
+        let target = configs.get(TARGET)?.trim().parse().ok().filter(|target| *target > 0)?;
+        Some((*topic_id, target))
+    });
+    let unrequested =
+        image.growing_topics.keys().filter(|id| image.config(&ConfigResource::Topic(**id), TARGET).is_none());
+    let by_default = unrequested.map(|id| (*id, usize::from(FULL_REPLICATION_FACTOR.unsigned_abs())));
+    requested.chain(by_default).filter_map(|(topic_id, target)| Some((&**image.topic(topic_id)?, target)))
+}
+
+/// A reassignment that only waits for a broker to return does not keep other partitions from growing.
+fn is_copying(image: &ClusterImage, partition: &PartitionImage) -> bool {
+    let is_behind = |replica: &BrokerId| image.is_active(*replica) && !partition.isr.contains(replica);
+    partition.leader.is_some() && partition.adding_replicas.iter().any(is_behind)
+}
+
+/// Adds replicas to partitions that have fewer than `count`, and charges those partitions to `budget`.
+fn grow(draft: &mut Draft<'_>, topic_id: TopicId, count: usize, budget: &mut usize) {
     let topic = draft.image.topic(topic_id).expect("the topic exists");
     let mut replicas: BTreeMap<BrokerId, usize> = BTreeMap::new();
     let mut preferred: BTreeMap<BrokerId, usize> = BTreeMap::new();
@@ -86,7 +136,7 @@ fn grow(draft: &mut Draft<'_>, topic_id: TopicId, count: usize) {
             small.push((TopicPartition { topic_id, partition: index }, current));
         }
     }
-    for (partition, current) in small.into_iter().take(MAX_GROWING.saturating_sub(growing)) {
+    for (partition, current) in small.into_iter().take(MAX_GROWING.saturating_sub(growing).min(*budget)) {
         let added = place_more(draft, &current, count, &replicas);
         if added.is_empty() && draft.update(partition).target.replicas.len() == current.len() {
             continue;
@@ -104,6 +154,8 @@ fn grow(draft: &mut Draft<'_>, topic_id: TopicId, count: usize) {
         }
         // This fails only if a replica's broker was unregistered. The operator who did that must reassign the
         // partition.
-        let _ = reassign(draft, partition, &target, true);
+        if reassign(draft, partition, &target, true).is_ok() {
+            *budget -= 1;
+        }
     }
 }

@@ -9,7 +9,7 @@ use super::brokers::{check_broker_epoch, remove_from_isrs, set_fenced, set_unfen
 use super::draft::{Draft, error};
 use super::elections::log_evidence::ReportedLog;
 use super::elections::planned_elections::elect_successors;
-use super::{Controller, ControllerError, Decision, Heartbeat, HeartbeatReply};
+use super::{Controller, ControllerError, Decision, Heartbeat, HeartbeatReply, min_insync};
 use crate::elections::ElectionState;
 use crate::image::ClusterImage;
 use crate::record::MetadataRecord;
@@ -34,6 +34,7 @@ impl Controller {
             return Decision { records: vec![], response: Err(refused) };
         }
         session.sequence = request.sequence;
+        session.min_insync_replicas = request.min_insync_replicas;
         session.renew(request, self.config.session_timeout_ms, now_ms);
         session.applied = session.applied.max(request.applied);
         session.log_ends.retain(|partition, _| is_awaited(image, *partition, broker_id));
@@ -75,6 +76,7 @@ impl Controller {
             let update = draft.update(partition);
             draft.apply(update);
         }
+        min_insync::follow_files(&mut draft);
         let is_fenced = !draft.image.is_unfenced(broker_id);
         let decided = draft.decided();
         draft.decide(Ok(HeartbeatReply { is_caught_up, is_fenced, should_shut_down: false, decided }))

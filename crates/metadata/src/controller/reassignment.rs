@@ -14,7 +14,7 @@ use vltava_types::{BrokerId, ErrorCode, TopicPartition};
 use super::balancing::{on_assigned_by_operator, on_relieved_by_operator, on_used_by_operator};
 use super::draft::{Draft, error};
 use super::placement::check_manual_assignment;
-use super::{Controller, ControllerError, Decision, Reassignment};
+use super::{Controller, ControllerError, Decision, Reassignment, growth};
 use crate::image::{ClusterImage, PartitionImage};
 
 type Reassignments = Vec<(TopicPartition, Result<(), ControllerError>)>;
@@ -39,6 +39,7 @@ impl Controller {
                 if answer.is_ok() {
                     on_assigned_by_operator(&mut draft, partition, reassignment.replicas.is_some());
                     on_used_by_operator(&mut draft, partition);
+                    growth::end_default_growth(&mut draft, partition.topic_id);
                 }
                 let before = image.partition(partition.topic_id, partition.partition);
                 if let (Ok(()), Some(target), Some(before)) = (&answer, &reassignment.replicas, before) {

@@ -146,6 +146,8 @@ pub struct Heartbeat {
     /// Increases with each heartbeat of a registration, so that the controller can reject a delayed, stale one.
     pub sequence: i64,
     pub evidence: LogEvidence,
+    /// The value in the broker's properties file. It counts from `controller.version` 6 on.
+    pub min_insync_replicas: Option<i32>,
 }
 
 /// The end of a replica's log, for an election in which no ISR or ELR member is available.

@@ -61,6 +61,8 @@ pub(super) struct Session {
     pub(super) load: Option<(Arc<LoadReport>, i64)>,
     /// The sequence number of the last decided heartbeat.
     pub(super) sequence: i64,
+    /// The value in the broker's properties file, as of its last heartbeat.
+    pub(super) min_insync_replicas: Option<i32>,
 }
 
 impl Session {

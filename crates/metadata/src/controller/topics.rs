@@ -12,8 +12,10 @@ use super::{
     Decision, DeletedTopics, TopicSelector,
 };
 use super::{growth, remote};
+use crate::balancer::BrokerState;
 use crate::image::ClusterImage;
 use crate::record::{ConfigResource, MetadataRecord, PartitionRecord};
+use crate::replica_defaults;
 
 /// The topic that holds the groups' committed offsets.
 pub const CONSUMER_OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -123,10 +125,7 @@ pub(super) fn create_topic_in_epoch(
         draft.push(MetadataRecord::Config { resource, name: name.clone(), value: Some(value.clone()) });
     }
     remote::on_configs_changed(draft, request.topic_id);
-    if detail.replication_factor < request.replication_factor {
-        let (resource, value) = (ConfigResource::Topic(request.topic_id), request.replication_factor.to_string());
-        draft.push(MetadataRecord::Config { resource, name: growth::TARGET.to_owned(), value: Some(value) });
-    }
+    growth::on_topic_created(draft, request, detail.replication_factor);
     for partition in partitions {
         add_partition(draft, PartitionRecord { leader_epoch, ..partition }, !request.assignments.is_empty());
     }
@@ -158,7 +157,7 @@ fn check_name(name: &str) -> Result<(), ControllerError> {
 
 fn check_counts(draft: &Draft<'_>, request: &CreateTopic) -> Result<(usize, i16), ControllerError> {
     let mut replication_factor = match request.replication_factor {
-        -1 => draft.config.default_replication_factor,
+        -1 => draft.config.default_replication_factor.unwrap_or_else(|| unset_replication_factor(draft)),
         ..=0 => {
             let message = "Replication factor must be larger than 0, or -1 to use the default value.";
             return Err(error(ErrorCode::InvalidReplicationFactor, message));
@@ -174,12 +173,26 @@ fn check_counts(draft: &Draft<'_>, request: &CreateTopic) -> Result<(usize, i16)
         given => given,
     };
     if request.clamp_replication_factor {
-        let brokers =
-            draft.image.live_brokers().filter(|it| !it.in_controlled_shutdown && !draft.is_cordoned(it.broker_id));
-        let brokers = brokers.count();
-        replication_factor = replication_factor.min(i16::try_from(brokers).unwrap_or(i16::MAX)).max(1);
+        replication_factor = replication_factor.min(i16::try_from(ready_brokers(draft)).unwrap_or(i16::MAX)).max(1);
     }
     Ok((usize::try_from(count).unwrap_or(0), replication_factor))
+}
+
+/// While topics cannot grow, the brokers that are down get their replicas at once.
+fn unset_replication_factor(draft: &Draft<'_>) -> i16 {
+    if growth::is_default_enabled(&draft.image) {
+        return replica_defaults::replication_factor(ready_brokers(draft));
+    }
+    let brokers = draft.image.brokers.values().filter(|it| it.is_broker && !draft.is_cordoned(it.broker_id));
+    replica_defaults::replication_factor(brokers.count())
+}
+
+/// How many brokers can take a new replica now.
+fn ready_brokers(draft: &Draft<'_>) -> usize {
+    let is_draining =
+        |id: &BrokerId| matches!(draft.image.balancer.brokers.get(id), Some(BrokerState::Draining { .. }));
+    let brokers = draft.image.live_brokers().filter(|it| !it.in_controlled_shutdown).map(|it| it.broker_id);
+    brokers.filter(|id| !draft.is_cordoned(*id) && !is_draining(id)).count()
 }
 
 fn check_assignments(draft: &Draft<'_>, request: &CreateTopic) -> Result<Vec<Vec<BrokerId>>, ControllerError> {
@@ -301,6 +314,9 @@ pub(super) fn add_partitions(
     };
     for partition in assign(draft, topic_id, current, &assignments)? {
         add_partition(draft, partition, request.assignments.is_some());
+    }
+    if request.assignments.is_some() {
+        growth::end_default_growth(draft, topic_id);
     }
     Ok(())
 }

@@ -14,6 +14,7 @@ mod planned_elections;
 mod planner;
 mod properties;
 mod remote;
+mod replica_defaults;
 mod rules;
 mod topics;
 mod votes;

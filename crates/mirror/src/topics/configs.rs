@@ -32,13 +32,18 @@ pub fn choose(
         CopyClass::RemoteDeletion => false,
         class => !class.is_local(),
     };
+    let is_unset_on_both_sides = |entry: &DescribeConfigsResourceResult| {
+        entry.config_source == ConfigSource::Default.code() && here.image.is_min_insync_unset()
+    };
     for entry in source.iter().filter(|entry| is_copied(&entry.name)) {
         let (name, Some(value)) = (entry.name.as_str(), entry.value.as_deref()) else { continue };
         let default = || here.topic_value(TopicId::ZERO, name).and_then(|default| default.value).unwrap_or_default();
         let is_wanted = entry.config_source == ConfigSource::DynamicTopic.code()
             || (copy_class(name).is_default_mirrored() && value != default())
             || (name.starts_with("local.retention.") && value != AS_RETENTION && default() == AS_RETENTION)
-            || (name == "min.insync.replicas" && value.parse::<i32>().ok() > default().parse().ok());
+            || (name == "min.insync.replicas"
+                && !is_unset_on_both_sides(entry)
+                && value.parse::<i32>().ok() > default().parse().ok());
         if !is_wanted {
             continue;
         }

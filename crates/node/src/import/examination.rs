@@ -66,7 +66,11 @@ impl Examination {
         let options = Options {
             cluster_id: contents[0].identity.cluster_id.clone(),
             left_behind: left_behind.context("vltava.import.leave.behind is invalid")?,
-            min_insync_replicas: if config.roles.broker { config.replication.min_insync_replicas } else { 0 },
+            min_insync_replicas: if config.roles.broker {
+                config.lifecycle.min_insync_replicas.unwrap_or(1)
+            } else {
+                0
+            },
         };
         let (mut local, mut replicas, mut queue_logs) = (Converted::default(), BTreeMap::new(), BTreeMap::new());
         let logs = contents.iter().enumerate().flat_map(|(directory_index, contents)| {

@@ -227,9 +227,9 @@ impl ActiveController {
             Ok(image) => image,
             Err(resignation) => return resignation,
         };
-        let mut formation = self.controller.form_cluster(&image, &self.identity.cluster_id());
-        if !formation.is_empty() {
-            features::retain_supported(&self.identity, &mut formation).await;
+        if image.cluster_id.is_empty() {
+            let levels = features::supported_levels(&self.identity).await;
+            let formation = self.controller.form_cluster_at(&image, &self.identity.cluster_id(), levels);
             image = match self.propose(term, formation).await {
                 Ok(image) => image,
                 Err(resignation) => return resignation,
@@ -802,6 +802,7 @@ mod tests {
                 log_ends: vec![],
                 evidence: Default::default(),
                 sequence: 1,
+                min_insync_replicas: None,
             });
             while ask(&heartbeat).await.expect("an answer").is_none() {
                 sleep(ms(10)).await;

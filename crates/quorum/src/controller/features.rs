@@ -9,8 +9,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::sync::{mpsc, oneshot, watch};
 use vltava_metadata::controller::ControllerError;
-use vltava_metadata::features::{NodeFeatures, SupportedFeatures, UpdateFeatures};
-use vltava_metadata::{ClusterImage, Endpoint, MetadataRecord};
+use vltava_metadata::features::{Feature, NodeFeatures, SupportedFeatures, UpdateFeatures};
+use vltava_metadata::{ClusterImage, Endpoint};
 use vltava_peer::CallError;
 use vltava_peer::client::FIRST_CALL_TIMEOUT;
 use vltava_peer::features::{self, FeaturesHandler};
@@ -90,15 +90,13 @@ impl FeaturesHandler for FeatureService {
     }
 }
 
-/// Lowers the levels in a new cluster's first records to those that all its nodes support.
-pub(crate) async fn retain_supported(identity: &Identity, records: &mut Vec<MetadataRecord>) {
+/// Gives each feature of a new cluster the highest level that all its nodes support.
+pub(crate) async fn supported_levels(identity: &Identity) -> impl Fn(&Feature) -> i16 + use<> {
     let nodes = collect_ranges(identity).await;
-    records.retain_mut(|record| {
-        let MetadataRecord::FeatureLevel { name, level } = record else { return true };
-        let is_supported = |level: &i16| nodes.values().flatten().all(|node| node.check(name, *level).is_ok());
-        *level = (1..=*level).rev().find(is_supported).unwrap_or(0);
-        *level > 0
-    });
+    move |feature| {
+        let is_supported = |level: &i16| nodes.values().flatten().all(|node| node.check(feature.name, *level).is_ok());
+        (1..=feature.max_level).rev().find(is_supported).unwrap_or(0)
+    }
 }
 
 /// Asks all voters and learners. Every registered broker is one or the other.

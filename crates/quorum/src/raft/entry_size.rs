@@ -147,6 +147,7 @@ mod tests {
             log_ends: vec![],
             evidence: Default::default(),
             sequence: i64::from(want_shutdown),
+            min_insync_replicas: None,
         })
     }
 

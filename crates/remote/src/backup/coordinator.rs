@@ -31,7 +31,7 @@ use crate::store::Store;
 
 const ABANDON_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Prefixes of cluster configs whose absence refuses no restore. Every controller sets the first (KIP-966), and the others
+/// Prefixes of cluster configs whose absence refuses no restore. A controller sets the first (KIP-966), and the others
 /// concern only the object store.
 const UNNOTICED_CONFIGS: [&str; 4] =
     ["min.insync.replicas", "remote.log.manager.", "vltava.backup.", "vltava.remote.storage."];

@@ -59,12 +59,12 @@ impl Restorer<'_> {
 
 fn is_set(image: &ClusterImage, record: &MetadataRecord) -> bool {
     match record {
-        // Every cluster's controller sets this default, so the stricter value wins.
+        // A controller may have taken this default from its file, so the stricter value wins. An unset one is at least 1.
         MetadataRecord::Config { resource: resource @ ConfigResource::ClusterDefault, name, value }
             if name == "min.insync.replicas" =>
         {
             let number = |text: &str| text.trim().parse::<i32>().ok();
-            image.config(resource, name).and_then(number) >= value.as_deref().and_then(number)
+            image.config(resource, name).map_or(Some(1), number) >= value.as_deref().and_then(number)
         }
         MetadataRecord::Config { resource, name, .. } => {
             image.configs.get(resource).is_some_and(|it| it.contains_key(name))

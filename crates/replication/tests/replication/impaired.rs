@@ -12,7 +12,7 @@ use vltava_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 
 const CONFIG: ReplicationConfig = ReplicationConfig {
     durability: Durability::Flush,
-    min_in_sync_replicas: 2,
+    min_in_sync_replicas: Some(2),
     lag_time_max_ms: 30_000,
     session_timeout_ms: 2_000,
 };
@@ -27,6 +27,7 @@ fn assignment(isr: &[i32], partition_epoch: i32) -> PartitionAssignment {
         removing_replicas: vec![],
         departure: Departure::None,
         filled_replicas: 3,
+        default_min_in_sync_replicas: 1,
     }
 }
 
@@ -113,7 +114,11 @@ fn the_smaller_side_of_a_cut_gives_way() {
         (2, &[2, 3], [Unreachable; 2], ""),
     ];
     for case @ &(min_in_sync_replicas, acknowledged, followers, expected) in cases {
-        let mut leader = written(ReplicationConfig { min_in_sync_replicas, ..CONFIG }, &[2, 3], acknowledged);
+        let mut leader = written(
+            ReplicationConfig { min_in_sync_replicas: Some(min_in_sync_replicas), ..CONFIG },
+            &[2, 3],
+            acknowledged,
+        );
         assert_eq!(reaction(&mut leader, followers), expected, "{case:?}");
     }
     assert_eq!(reaction(&mut idle(CONFIG, &[2, 3]), [Unreachable; 2]), "");
@@ -175,7 +180,7 @@ fn a_slow_replica_is_avoided_only_if_writes_gain_and_two_copies_remain() {
         let handover = leader.handover_if_slow(&[2, 3].map(BrokerId).into(), 0);
         [handover.is_some(), !leader.on_slow_follower(BrokerId(3), 0).is_empty()]
     };
-    let with_min = |min_in_sync_replicas| ReplicationConfig { min_in_sync_replicas, ..CONFIG };
+    let with_min = |minimum| ReplicationConfig { min_in_sync_replicas: Some(minimum), ..CONFIG };
     let page_cache = ReplicationConfig { durability: Durability::PageCache, ..CONFIG };
     assert_eq!(is_avoided(written(CONFIG, &[2, 3], &[2, 3])), [true; 2]);
     assert_eq!(is_avoided(idle(CONFIG, &[2, 3])), [false; 2]);

@@ -279,10 +279,11 @@ impl World {
             removing_replicas: vec![],
             departure: Departure::None,
             filled_replicas: NODES,
+            default_min_in_sync_replicas: 1,
         };
         let config = ReplicationConfig {
             durability: self.durabilities[id],
-            min_in_sync_replicas: image.min_in_sync_replicas,
+            min_in_sync_replicas: Some(image.min_in_sync_replicas),
             lag_time_max_ms: 100,
             session_timeout_ms: 0,
         };

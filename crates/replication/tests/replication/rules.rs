@@ -49,7 +49,7 @@ impl Scenario {
             log_end_offset: Offset(10),
         };
         let config =
-            ReplicationConfig { durability, min_in_sync_replicas: 2, lag_time_max_ms: 100, session_timeout_ms };
+            ReplicationConfig { durability, min_in_sync_replicas: Some(2), lag_time_max_ms: 100, session_timeout_ms };
         let assignment = PartitionAssignment {
             leader_epoch: LeaderEpoch(5),
             partition_epoch: PartitionEpoch(1),
@@ -59,6 +59,7 @@ impl Scenario {
             removing_replicas: vec![],
             departure: Departure::None,
             filled_replicas: 3,
+            default_min_in_sync_replicas: 1,
         };
         let leader = LeaderState::new(BrokerId(1), assignment.clone(), brokers.clone(), offsets, config, 0);
         let epochs = epochs(&[(3, 0), (5, 10)]);

@@ -20,8 +20,6 @@ const CERTIFICATE_PORT: u16 = 9094;
 
 /// The first content of the settings that all hosts share.
 pub fn common(cluster: &Cluster) -> String {
-    let replicas = cluster.hosts.len().min(3);
-    let min_in_sync_replicas = if replicas == 3 { 2 } else { 1 };
     let installed = Path::new(INSTALLED);
     let password = format!("${{directory:{INSTALLED}:{ADMIN_FILE}}}");
     let key_store = installed.join("node.pem");
@@ -35,8 +33,6 @@ pub fn common(cluster: &Cluster) -> String {
         "\
 # The settings of all hosts. After a change, run `vltava init`, install the files, and restart one node at a time.
 log.dirs=/var/lib/vltava
-default.replication.factor={replicas}
-min.insync.replicas={min_in_sync_replicas}
 
 # Clients log in on CLIENT, or present a certificate on CERTIFICATE.
 listeners=CLIENT://:{LOGIN_PORT},CONTROLLER://:{CONTROLLER_PORT},CERTIFICATE://:{CERTIFICATE_PORT}

@@ -1,4 +1,5 @@
-//! The defaults with which a cluster of several brokers keeps one copy of a record. They are Kafka's.
+//! The defaults with which a cluster of several brokers keeps one copy of a record. Somebody has set them, or an import
+//! or an earlier release has stored them.
 
 use crate::health::facts::{Check, Facts};
 use crate::health::finding::{Finding, Severity};

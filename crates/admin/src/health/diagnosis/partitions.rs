@@ -118,7 +118,7 @@ fn outage(Offline { cause, wait, is_unlimited }: &Offline, partitions: &[&Partit
 pub fn replication(facts: &Facts) -> Vec<Finding> {
     let mut groups: BTreeMap<Group, Vec<&Partition>> = BTreeMap::new();
     for (partition, state) in &facts.partitions {
-        let min_isr = facts.topics.get(&partition.0).map_or(1, |config| config.min_insync_replicas);
+        let min_isr = facts.min_insync_replicas(&partition.0, state);
         if let Some(group) = group(state, min_isr, facts) {
             groups.entry(group).or_default().push(partition);
         }

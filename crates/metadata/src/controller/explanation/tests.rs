@@ -18,6 +18,7 @@ struct World {
 
 impl World {
     fn new(min_insync_replicas: i32) -> Self {
+        let min_insync_replicas = Some(min_insync_replicas);
         let mut controller = Controller::new(ControllerConfig { min_insync_replicas, ..ControllerConfig::default() });
         let image = small_cluster(&mut controller);
         Self { controller, image, pending: Coalescer::default(), lines: String::new() }

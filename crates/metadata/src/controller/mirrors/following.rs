@@ -17,6 +17,7 @@ use crate::image::ClusterImage;
 use crate::mirrors::{MirrorRecord, MirroredTopic, Owned, PartitionFlag, Phase, is_local_config, with_local_configs};
 use crate::quotas::{QuotaEntity, QuotaKey, QuotaValues};
 use crate::record::{ConfigResource, MetadataRecord};
+use crate::replica_defaults::FULL_REPLICATION_FACTOR;
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
 
@@ -107,15 +108,19 @@ pub(super) fn topics(
 /// A copy has at least as many replicas as the original, as far as there are brokers for them.
 fn creation(draft: &Draft<'_>, topic: &SourceTopic) -> CreateTopic {
     let brokers = draft.image.brokers.values().filter(|broker| broker.is_broker).count();
-    let wanted = topic.replication_factor.max(draft.config.default_replication_factor);
+    let brokers = i16::try_from(brokers).unwrap_or(i16::MAX);
+    let replication_factor = match draft.config.default_replication_factor {
+        None if topic.replication_factor.min(brokers) <= FULL_REPLICATION_FACTOR => -1,
+        default => topic.replication_factor.max(default.unwrap_or(1)).min(brokers),
+    };
     CreateTopic {
         name: topic.name.clone(),
         topic_id: topic.topic_id,
         partition_count: topic.partition_count,
-        replication_factor: wanted.min(i16::try_from(brokers).unwrap_or(i16::MAX)),
+        replication_factor,
         assignments: BTreeMap::new(),
         configs: topic.configs.clone(),
-        clamp_replication_factor: true,
+        clamp_replication_factor: replication_factor != -1,
     }
 }
 

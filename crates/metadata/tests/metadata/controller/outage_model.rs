@@ -362,6 +362,7 @@ impl State {
             log_ends: vec![end],
             evidence,
             sequence: 0,
+            min_insync_replicas: None,
         };
         self.call(controller, &ControllerRequest::Heartbeat(heartbeat), now_ms);
     }
@@ -379,6 +380,7 @@ impl State {
             removing_replicas: vec![],
             departure: Departure::None,
             filled_replicas: partition.replicas.len(),
+            default_min_in_sync_replicas: partition.default_min_insync_replicas(),
         };
         let statuses = BTreeMap::from_iter(image.brokers.values().map(|it| {
             (
@@ -387,8 +389,12 @@ impl State {
             )
         }));
         let Setup { durability, min_isr, .. } = self.setup;
-        let config =
-            ReplicationConfig { durability, min_in_sync_replicas: min_isr, lag_time_max_ms: 1, session_timeout_ms: 1 };
+        let config = ReplicationConfig {
+            durability,
+            min_in_sync_replicas: Some(min_isr),
+            lag_time_max_ms: 1,
+            session_timeout_ms: 1,
+        };
         let end = offset(length);
         let offsets = LogOffsets { durable_offset: end, log_end_offset: end, ..LogOffsets::default() };
         let mut leader = LeaderState::new(broker_id(index), assignment, statuses.clone(), offsets, config, 0);

@@ -258,6 +258,7 @@ impl Cluster {
                     log_ends: vec![],
                     evidence: Default::default(),
                     sequence: 0,
+                    min_insync_replicas: None,
                 }));
             }
             Event::Unregister { broker } => {
@@ -413,6 +414,7 @@ impl Cluster {
             log_ends,
             evidence,
             sequence: 0,
+            min_insync_replicas: None,
         }));
     }
 

@@ -25,7 +25,12 @@ use vltava_types::{
 /// A line is a command, with its result after ` -> `. The indented lines below it are the partitions that it changed.
 /// To add a command, write it alone and run the test with `UPDATE_EXPECT=1`.
 pub fn check(transcript: Expect) {
-    let mut world = World::new(ControllerConfig::default());
+    check_with(ControllerConfig::default(), transcript);
+}
+
+/// Like [`check`], with these settings on the controller.
+pub fn check_with(config: ControllerConfig, transcript: Expect) {
+    let mut world = World::new(config);
     let mut output = String::new();
     for command in commands(transcript.data()) {
         let before = world.image.clone();
@@ -127,7 +132,9 @@ impl World {
     pub fn min_isr(&self, partition: TopicPartition) -> usize {
         let name = "min.insync.replicas";
         let own = self.image.config(&ConfigResource::Topic(partition.topic_id), name);
-        let value = own.or_else(|| self.image.config(&ConfigResource::ClusterDefault, name)).expect("set at formation");
+        let Some(value) = own.or_else(|| self.image.config(&ConfigResource::ClusterDefault, name)) else {
+            return self.partition(partition).default_min_insync_replicas();
+        };
         value.parse::<usize>().expect("valid").min(self.partition(partition).filled_replicas())
     }
 
@@ -410,7 +417,7 @@ impl World {
         evidence
     }
 
-    /// Flags: `fence`, `shutdown`, `applied=N`, `epoch=N`, `offline=t-0`, `end=t-0:5:100`, `sequence=N`.
+    /// Flags: `fence`, `shutdown`, `applied=N`, `epoch=N`, `offline=t-0`, `end=t-0:5:100`, `sequence=N`, `min-isr=N`.
     pub fn heartbeat(&mut self, broker_id: BrokerId, flags: &[&str]) -> String {
         let option = |name: &str| flags.iter().find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
         let current = self.image.broker(broker_id).map_or(BrokerEpoch(0), |broker| broker.broker_epoch);
@@ -426,6 +433,7 @@ impl World {
             log_ends: option("end").map(|word| self.log_end(word)).into_iter().collect(),
             evidence: self.evidence(flags),
             sequence: option("sequence").map_or(0, |number| number.parse().expect("a number")),
+            min_insync_replicas: option("min-isr").map(|number| number.parse().expect("a number")),
         };
         match self.call(&ControllerRequest::Heartbeat(request)) {
             ControllerResponse::Heartbeat(Ok(reply)) => {

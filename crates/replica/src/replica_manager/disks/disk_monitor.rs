@@ -185,7 +185,7 @@ impl DiskMonitor {
             }
             let config = configs.entry(id.topic_id).or_insert_with(|| self.broker.partition_config(image, id.topic_id));
             let faster = state.isr.iter().filter(|member| verdict.faster.contains_key(member)).count();
-            if faster < required_without_slow_replica(config.replication.min_in_sync_replicas) {
+            if faster < required_without_slow_replica(config.min_in_sync_replicas(state)) {
                 continue;
             }
             is_avoided = true;

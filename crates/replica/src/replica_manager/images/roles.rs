@@ -181,6 +181,7 @@ impl RoleAssigner {
                 removing_replicas: state.removable_replicas().to_vec(),
                 departure: departure(self.broker.id(), partition.id(), state, image),
                 filled_replicas: state.filled_replicas(),
+                default_min_in_sync_replicas: state.default_min_insync_replicas(),
             };
             partition.lead(assignment, broker_statuses(state, image), config.cloned());
             return;

@@ -134,9 +134,9 @@ impl Maintenance {
             let Some(partition) = self.partitions.get(id).filter(|partition| partition.disk().hangs()) else {
                 continue;
             };
-            let config = self.broker.partition_config(&image, id.topic_id).replication;
-            let required = config.min_in_sync_replicas.min(state.filled_replicas());
-            if config.durability == Durability::Flush && state.isr.len() > required {
+            let config = self.broker.partition_config(&image, id.topic_id);
+            let required = config.min_in_sync_replicas(state).min(state.filled_replicas());
+            if config.replication.durability == Durability::Flush && state.isr.len() > required {
                 partition.step_down(state.leader_epoch);
             }
         }
