@@ -23,6 +23,9 @@ jobs:
       # .ci/run installs Debian's packages. The suites create network namespaces and mount small disks.
       image: rust:1.95-bookworm
       options: --privileged --init
+      volumes:
+        # Power cuts need new loop devices.
+        - /dev:/dev
     steps:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/prepare

@@ -18,7 +18,7 @@ from .skipping_clock import SkippingClock
 
 #: Replaces the timeout of `pytest.ini` for long tests and for the slow suites.
 LONG_TIMEOUT_SECONDS = 1800
-SLOW_SUITES = {"containers", "kubernetes", "power"}
+SLOW_SUITES = {"containers", "kubernetes"}
 
 LEFT_OUT = pytest.StashKey[list[str]]()
 

@@ -87,7 +87,7 @@ def test_marks_and_parameters_are_left_out_by_name(run):
     assert "left out by TEST_WITHOUT=xfs: test_it.py::test_disk[xfs]" in done.stdout
 
 
-@pytest.mark.parametrize(("suite", "usual"), [("cluster", 300), ("power", 1800)])
+@pytest.mark.parametrize(("suite", "usual"), [("cluster", 300), ("kubernetes", 1800)])
 def test_each_test_has_a_timeout(run, suite, usual):
     run(f"""
         def check(seconds):

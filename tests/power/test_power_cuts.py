@@ -115,6 +115,7 @@ class Transactions:
         assert not [key for key, value in found if value != self.committed[key]]
 
 
+@pytest.mark.long(except_ids=["ext4-one-disk-single"])
 @pytest.mark.parametrize("brokers, victims", [(1, 1), (3, 1), (3, 3)], ids=["single", "one-of-three", "all-three"])
 @pytest.mark.parametrize("has_journal_disk", [False, True], ids=["one-disk", "journal-disk"])
 def test_nothing_acknowledged_is_lost(start, request, brokers, victims, has_journal_disk):
@@ -144,6 +145,7 @@ def test_nothing_acknowledged_is_lost(start, request, brokers, victims, has_jour
     assert_replicas_identical(cluster, "events", PARTITIONS)
 
 
+@pytest.mark.long
 def test_early_commits_are_durable(start, request):
     cluster = start(1, sync_ms=3)
     cluster.create("events", "segment.ms=3600000")
@@ -159,6 +161,7 @@ def test_early_commits_are_durable(start, request):
     print(check(producer, read_all(cluster.bootstrap, "events", PARTITIONS), []))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("event", ["creation", "stop", "recovery"])
 def test_logs_that_are_synced_together_survive(start, event):
     cluster, partitions = start(1), range(120)
@@ -191,6 +194,7 @@ def test_logs_that_are_synced_together_survive(start, event):
     assert append_to_all() == {("NONE", 1)}
 
 
+@pytest.mark.long(except_ids=["ext4"])
 def test_a_cut_loses_records_that_were_not_flushed(start):
     """Shows that the cuts are real: `page-cache` mode loses nothing when only the process is killed."""
     cluster = start(1)

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::ensure;
 
-use crate::sim::sim_cargo;
+use crate::sim::{CRASH_TESTS, SIMULATOR, sim_cargo};
 use crate::{cargo, install, packages, python_module, root, run, target};
 
 /// The environment in which cargo compiles the workspace's own crates with clippy, and fails on any warning. One pass then
@@ -20,7 +20,7 @@ pub fn check() -> anyhow::Result<()> {
 }
 
 pub fn simulator() -> anyhow::Result<()> {
-    run(sim_cargo("clippy", "sim").args(["--all-targets", "--", "-D", "warnings"]))
+    run(sim_cargo("clippy", SIMULATOR, "sim").args(["--package", CRASH_TESTS, "--all-targets", "--", "-D", "warnings"]))
 }
 
 pub fn all_but_clippy() -> anyhow::Result<()> {

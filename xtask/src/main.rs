@@ -73,7 +73,7 @@ enum Task {
         /// Run only the single-fault and power-loss scenarios, with this many seeds.
         #[arg(long, conflicts_with = "arguments")]
         scenario_seeds: Option<u64>,
-        /// Run only the storage crash tests, with this many seeds.
+        /// Run only the crash tests, with this many seeds for logs.
         #[arg(long, conflicts_with_all = ["arguments", "scenario_seeds"])]
         storage_seeds: Option<u64>,
         /// Passed on to `cargo test`.

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use crate::cluster::{LocalCluster, TestBuild, build_release, cargo_run};
 use crate::privileges::{test_as_ordinary_user, test_as_root};
-use crate::sim::{self, LongRuns, STORAGE_TESTS};
+use crate::sim::{self, LongRuns};
 use crate::{cargo, dist, empty_directory, image, install, python_module, root, run, target};
 
 pub const SEEDS_OF_EACH_CHANGE: u64 = 12;
@@ -14,13 +14,15 @@ const AVAILABILITY_SEEDS_OF_EACH_CHANGE: u64 = 8;
 const STORAGE_SEEDS_OF_EACH_CHANGE: &str = "0..200";
 
 /// The simulator's tests of its own checks. They repeat a scenario with each rule disabled, so they form a long suite.
-const MUTATION_TESTS: [&str; 5] = [
+const MUTATION_TESTS: [&str; 4] = [
     "disabling_any_rule_is_detected",
-    "disabling_any_sync_is_detected",
     "availability_runs_detect_disabled_rules",
     "a_handover_without_its_wait_is_detected",
     "a_cluster_that_cannot_lose_a_rack_is_detected",
 ];
+
+/// The crash tests' check of themselves. It repeats them with each of storage's syncs disabled.
+const SYNC_MUTATION_TEST: &str = "disabling_any_sync_is_detected";
 
 /// Selects the Rust tests that need root, which a plain `cargo test` ignores.
 /// They run in turn: a process that one of them starts briefly holds the deleted files of the others, and their space.
@@ -84,8 +86,16 @@ pub fn long_files() -> anyhow::Result<()> {
     ]))
 }
 
+pub fn crashes(selection: &Selection) -> anyhow::Result<()> {
+    let mut tests = sim::crash_tests_command();
+    if !selection.is_long {
+        tests.env("VLTAVA_STORAGE_SEEDS", STORAGE_SEEDS_OF_EACH_CHANGE).args(["--skip", SYNC_MUTATION_TEST]);
+    }
+    run(tests.args(&selection.filter))
+}
+
 pub fn simulator(selection: &Selection) -> anyhow::Result<()> {
-    run(sim_tests().args(&selection.filter).env("VLTAVA_STORAGE_SEEDS", STORAGE_SEEDS_OF_EACH_CHANGE))?;
+    run(sim_tests().args(&selection.filter))?;
     if selection.filter.is_none() {
         LongRuns::short(0, SEEDS_OF_EACH_CHANGE).run()?;
         LongRuns::availability(0, AVAILABILITY_SEEDS_OF_EACH_CHANGE).run()?;
@@ -104,10 +114,6 @@ pub fn long_balancer() -> anyhow::Result<()> {
     run(cargo()
         .args(["test", "--release", "--package=vltava-metadata", "month::"])
         .env("VLTAVA_MONTH_STEP_SECONDS", "30"))
-}
-
-pub fn long_sim_storage() -> anyhow::Result<()> {
-    run(sim_tests().args(STORAGE_TESTS))
 }
 
 pub fn long_sim_features() -> anyhow::Result<()> {

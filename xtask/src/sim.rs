@@ -1,12 +1,12 @@
-//! The simulator's build, its tests and its long runs.
+//! The simulator's build, its tests and its long runs, and the crash tests on its disk.
 
 use std::path::Path;
 use std::process::Command;
 
 use crate::{cargo, run, target};
 
-/// Selects the storage crash tests. The filter alone would also match `raft_storage::`.
-pub const STORAGE_TESTS: [&str; 3] = ["storage::", "--skip", "raft_storage::"];
+pub const SIMULATOR: &str = "vltava-sim";
+pub const CRASH_TESTS: &str = "vltava-crash-tests";
 
 /// The simulator's long runs: minutes of faults, workloads and admin operations.
 #[derive(Default, clap::Args)]
@@ -71,7 +71,7 @@ impl LongRuns {
     }
 
     pub fn run(&self) -> anyhow::Result<()> {
-        let mut command = sim_cargo("run", if self.optimized { "many-seeds" } else { "sim" });
+        let mut command = sim_cargo("run", SIMULATOR, if self.optimized { "many-seeds" } else { "sim" });
         command.args(["--quiet", "--bin", "vltava-sim", "--"]);
         let numbers =
             [("--seeds", self.seeds), ("--first", self.first), ("--seed", self.seed), ("--shorten", self.shorten)];
@@ -89,7 +89,14 @@ impl LongRuns {
 
 /// `cargo test` on the simulator.
 pub fn tests_command() -> Command {
-    sim_cargo("test", "sim")
+    sim_cargo("test", SIMULATOR, "sim")
+}
+
+/// `cargo test` on the crash tests. Further arguments go to the test program.
+pub fn crash_tests_command() -> Command {
+    let mut command = sim_cargo("test", CRASH_TESTS, "crash-tests");
+    command.arg("--");
+    command
 }
 
 pub fn scenario_seeds(count: u64) -> anyhow::Result<()> {
@@ -98,16 +105,13 @@ pub fn scenario_seeds(count: u64) -> anyhow::Result<()> {
 }
 
 pub fn storage_seeds(count: u64) -> anyhow::Result<()> {
-    run(tests_command()
-        .args(["--", "--nocapture"])
-        .args(STORAGE_TESTS)
-        .env("VLTAVA_STORAGE_SEEDS", format!("0..{count}")))
+    run(crash_tests_command().arg("--nocapture").env("VLTAVA_STORAGE_SEEDS", format!("0..{count}")))
 }
 
-/// Cargo on the simulator. Its compiler flags apply to every dependency, so it has a target directory of its own.
-pub fn sim_cargo(subcommand: &str, profile: &str) -> Command {
+/// Cargo with the simulator's compiler flags. They apply to every dependency, so it has a target directory of its own.
+pub fn sim_cargo(subcommand: &str, package: &str, profile: &str) -> Command {
     let mut command = cargo();
-    command.args([subcommand, "--package", "vltava-sim", "--features", "simulator", "--profile", profile]);
+    command.args([subcommand, "--package", package, "--features", "simulator", "--profile", profile]);
     command.env("RUSTFLAGS", "--cfg vltava_sim --cfg tokio_unstable").env_remove("CARGO_ENCODED_RUSTFLAGS");
     command.env("CARGO_TARGET_DIR", target().join("sim"));
     // A build directory has one lock, so sharing it would make this build wait for the workspace's.

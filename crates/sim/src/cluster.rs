@@ -21,7 +21,6 @@ use vltava_host::machine::{Machine, Pausable};
 use vltava_host::random::Generator;
 use vltava_node::{Node, NodeView};
 
-pub use corruption::is_detectable;
 pub use links::InFlight;
 
 use self::transmission::Transmission;

@@ -22,7 +22,7 @@ mod scenario;
 mod trace;
 mod workload;
 
-pub use cluster::{Cluster, ClusterOptions, Exit, InFlight, is_detectable, log_dir};
+pub use cluster::{Cluster, ClusterOptions, Exit, InFlight, log_dir};
 pub use history::{Acknowledged, History, Violation};
 pub use network::{LinkSpeed, NetworkState, ordered};
 pub use scenario::{Fault, Outcome, Scenario, Victim};

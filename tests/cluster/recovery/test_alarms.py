@@ -9,7 +9,7 @@ from harness.processes import kill_together, wait_for
 from harness.topics import create_topic
 
 
-@pytest.mark.long
+@pytest.mark.long(except_ids=["-1-kill-uncommitted-0"])
 @pytest.mark.parametrize(("acks", "ending", "reason", "alarms"), [
     (-1, "stop", "uncommitted", 0),
     (-1, "kill", "uncommitted", 0),

@@ -102,7 +102,6 @@ def scene(tmp_path, request) -> Iterator[Scene]:
         yield Scene(cluster, links, SlowDisks(tmp_path, cluster.brokers))
 
 
-@pytest.mark.long
 def test_a_leader_that_is_cut_from_its_followers_hands_over(scene, report):
     with scene.writing():
         scene.links.cut(scene.leader, scene.followers)

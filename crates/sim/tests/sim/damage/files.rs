@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use vltava_crash_tests::is_detectable;
 use vltava_host::{fs, random};
-use vltava_sim::is_detectable;
 
 pub const METADATA: &str = "__cluster_metadata-0";
 

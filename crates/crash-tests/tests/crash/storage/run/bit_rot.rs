@@ -1,8 +1,8 @@
 //! Bit rot in flushed segments.
 
+use vltava_crash_tests::is_detectable;
 use vltava_host::fs;
 use vltava_protocol::batch::{HEADER_SIZE, batches};
-use vltava_sim::is_detectable;
 use vltava_storage::{
     CleanerOptions, CleaningError, CleaningStep, Copied, OffsetMapLimits, StorageError, cleanable_range,
 };
