@@ -60,6 +60,22 @@ def test_each_level_refuses_its_changes_and_names_the_field(registry, level, acc
     assert registry.get(f"/config/{level}?defaultToGlobal=true") == {"compatibilityLevel": "BACKWARD"}
 
 
+def test_a_changed_logical_type_is_refused_but_can_be_stored(registry):
+    def at(unit):
+        return record("Order", at={"type": "long", "logicalType": f"timestamp-{unit}"} if unit else "long")
+
+    registry.register("units", at("millis"))
+    refused = registry.refusal("POST", "/subjects/units/versions", at("micros"))
+    assert refused.code == 40901 and "'at': the logical type is timestamp-micros in the new schema" in str(refused)
+    registry.register("units", at(None))
+    registry.call("PUT", "/config/units", {"compatibility": "BACKWARD_TRANSITIVE"})
+    assert registry.refusal("POST", "/subjects/units/versions", at("micros")).code == 40901
+    registry.call("PUT", "/config/units", {"compatibility": "NONE"})
+    stored = registry.register("units", at("micros"))
+    registry.call("PUT", "/config/units", {"compatibility": "FULL_TRANSITIVE"})
+    assert registry.register("units", at("micros")) == stored
+
+
 def test_soft_deletion_keeps_the_id_and_permanent_deletion_retires_it(registry):
     first, second = (registry.register("gone", record("Gone", field)) for field in "ab")
     assert registry.refusal("DELETE", "/subjects/gone/versions/2?permanent=true").code == 40407

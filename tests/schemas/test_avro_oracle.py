@@ -129,7 +129,14 @@ def test_verdicts_and_canonical_text_equal_javas(registry, long):
         if subject not in registered:
             registered.add(subject)
             assert registry.get(f"/schemas/ids/{registry.register(subject, {'schema': writer})}")["schema"] == canonical
-        assert verdict(registry, subject, "AVRO", reader) == expected, f"writer {writer}\nreader {reader}"
+        found = verdict(registry, subject, "AVRO", reader)
+        if (found, expected) == ("INCOMPATIBLE", "COMPATIBLE"):
+            # An intended difference: Java ignores logical types.
+            path = f"/compatibility/subjects/{subject}/versions/latest?verbose=true"
+            messages = registry.call("POST", path, {"schema": reader})["messages"]
+            assert messages and all("LOGICAL_TYPE_CHANGED" in message for message in messages), messages
+        else:
+            assert found == expected, f"writer {writer}\nreader {reader}"
         counts[expected] += 1
     print(counts)
     assert min(counts["COMPATIBLE"], counts["INCOMPATIBLE"]) > len(pairs) / 5

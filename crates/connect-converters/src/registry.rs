@@ -211,7 +211,8 @@ impl RegistryConverter {
             registered.format()
         );
         let problems = derived.filter(|_| is_strict).map(|derived| Level::Backward.check(registered, &derived));
-        if let Some(problem) = problems.iter().flatten().next() {
+        // Each value is converted to the given unit or scale.
+        if let Some(problem) = problems.iter().flatten().find(|problem| !problem.changes_meaning()) {
             let setting = if matches!(self.selection, Selection::Id { .. }) { "id" } else { "latest" };
             anyhow::bail!(
                 "schema {id} (new) cannot read the records' schema (old): {problem}; to check only the values, set {setting}.compatibility.strict=false"

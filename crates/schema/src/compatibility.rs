@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::meaning::LOGICAL_TYPE_CHANGED;
 use crate::{Model, Schema, SchemaError, avro, json_schema, protobuf};
 
 /// One comparison reports no more than these.
@@ -107,6 +108,14 @@ impl FromStr for Level {
     }
 }
 
+impl Incompatibility {
+    /// Whether the reader can decode the value, but takes it for another.
+    #[must_use]
+    pub fn changes_meaning(&self) -> bool {
+        self.kind == LOGICAL_TYPE_CHANGED
+    }
+}
+
 impl fmt::Display for Incompatibility {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.path.is_empty() {
@@ -144,6 +153,10 @@ impl Problems {
 
     pub(crate) const fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    pub(crate) fn change_meaning(&self) -> bool {
+        self.0.iter().any(Incompatibility::changes_meaning)
     }
 
     pub(crate) fn add(&mut self, other: Self) {

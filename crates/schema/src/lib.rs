@@ -12,6 +12,7 @@ mod filter;
 mod json;
 pub mod json_schema;
 pub mod limits;
+mod meaning;
 pub mod protobuf;
 mod references;
 mod schema;

@@ -21,7 +21,7 @@ use std::collections::HashMap;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 pub use prost_reflect as reflect;
-use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, OneofDescriptor};
+use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MapKey, MessageDescriptor, OneofDescriptor};
 
 use crate::DataError;
 pub use binary::{Readings, encode};
@@ -71,6 +71,15 @@ impl Schema {
 #[must_use]
 pub fn oneof_of(field: &FieldDescriptor) -> Option<OneofDescriptor> {
     field.containing_oneof().filter(|_| !field.field_descriptor_proto().proto3_optional())
+}
+
+/// An entry of `params` in the field's option `confluent.field_meta`.
+#[must_use]
+pub fn parameter(field: &FieldDescriptor, name: &str) -> Option<String> {
+    let options = field.options();
+    let (_, meta) = options.extensions().find(|(extension, _)| extension.full_name() == "confluent.field_meta")?;
+    let parameters = meta.as_message()?.get_field_by_name("params")?;
+    parameters.as_map()?.get(&MapKey::String(name.to_owned()))?.as_str().map(str::to_owned)
 }
 
 /// Appends the messages that these declare, at any depth.

@@ -7,10 +7,10 @@ use vltava_connect_api::time::DEBEZIUM_PACKAGE;
 use vltava_connect_api::{Field, Fields, Schema, Type, Value};
 use vltava_schema::limits::Budget;
 use vltava_schema::protobuf::reflect::{
-    self, DynamicMessage, FieldDescriptor, Kind, MapKey, MessageDescriptor, ReflectMessage as _,
+    self, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, ReflectMessage as _,
 };
 use vltava_schema::protobuf::well_known::{self, WellKnown};
-use vltava_schema::protobuf::{oneof_of, to_json};
+use vltava_schema::protobuf::{oneof_of, parameter, to_json};
 
 use super::Mapping;
 use super::metadata::{self, Expansion};
@@ -43,9 +43,10 @@ impl SchemaReader<'_> {
         let schema = match kind {
             Kind::Message(message) => self.message(message, field)?,
             Kind::Bool => Schema::new(Type::Boolean),
-            Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 => {
-                Schema::new(metadata::integer(parameter(field, metadata::TYPE).as_deref(), Type::Int32))
-            }
+            Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 => Schema::new(metadata::integer(
+                field.and_then(|field| parameter(field, metadata::TYPE)).as_deref(),
+                Type::Int32,
+            )),
             Kind::Uint32 | Kind::Fixed32 | Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 => Schema::new(Type::Int64),
             // Half of their range does not fit an int64.
             Kind::Uint64 | Kind::Fixed64 => Schema::decimal(0),
@@ -73,7 +74,7 @@ impl SchemaReader<'_> {
             (_, DATE) => Schema::logical(Type::Int32, Schema::DATE),
             // Connect's decimals need a fixed scale.
             (Some(WellKnown::Decimal), _) => {
-                parameter(field, "scale").and_then(|scale| scale.parse().ok()).map_or(text, Schema::decimal)
+                field.and_then(|field| parameter(field, "scale")?.parse().ok()).map_or(text, Schema::decimal)
             }
             (Some(WellKnown::Value | WellKnown::Collection), _) => text,
             _ if self.enclosing.contains(message) => metadata::json_text(),
@@ -270,13 +271,5 @@ fn wrapped(message: &MessageDescriptor) -> Option<FieldDescriptor> {
 
 /// The name of the Debezium type that a field holds, if that is a date or a time.
 pub(super) fn time_name(field: &FieldDescriptor) -> Option<String> {
-    parameter(Some(field), metadata::NAME).filter(|name| name.starts_with(DEBEZIUM_PACKAGE))
-}
-
-/// An entry of `params` in the option `confluent.field_meta`.
-fn parameter(field: Option<&FieldDescriptor>, name: &str) -> Option<String> {
-    let options = field?.options();
-    let (_, meta) = options.extensions().find(|(extension, _)| extension.full_name() == "confluent.field_meta")?;
-    let parameters = meta.as_message()?.get_field_by_name("params")?;
-    parameters.as_map()?.get(&MapKey::String(name.to_owned()))?.as_str().map(str::to_owned)
+    parameter(field, metadata::NAME).filter(|name| name.starts_with(DEBEZIUM_PACKAGE))
 }

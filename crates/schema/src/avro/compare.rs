@@ -1,15 +1,18 @@
-//! Avro's schema resolution, with the verdicts of Java's `SchemaCompatibility`. Logical types play no part in it.
+//! Avro's schema resolution, with the verdicts of Java's `SchemaCompatibility`.
 //!
 //! Unlike there, a default must fit its type: Java's reader fails on every record that needs one which does not.
+//! A value must also keep its [`Meaning`].
 
 use std::collections::HashMap;
 use std::mem::discriminant;
 
 use indexmap::IndexMap;
 
-use super::{Field, Kind, Schema, Type, TypeId};
+use super::{Field, Kind, Logical, Schema, Type, TypeId};
+use crate::Json;
 use crate::compatibility::{Effort, Problems, Roles, TooComplex};
 use crate::limits::Budget;
+use crate::meaning::{self, Meaning};
 
 pub(crate) fn compare(reader: &Schema, writer: &Schema, roles: Roles) -> Result<Problems, TooComplex> {
     Comparison { reader, writer, roles, known: HashMap::new(), effort: Effort::default(), defaults: Budget::default() }
@@ -72,7 +75,7 @@ impl Comparison<'_> {
                     problems.add(self.field(name, field, written)?.at(name));
                 }
             }
-            _ => {}
+            _ => problems = meaning::compare(meaning_of(reader), meaning_of(writer), roles),
         }
         Ok(problems)
     }
@@ -83,9 +86,12 @@ impl Comparison<'_> {
         self.effort.spend(branches.len() / 16)?;
         let missing = self.roles.reader_lacks(format_args!("a branch for {}", describe(writer)));
         let mut problems = Problems::one("MISSING_UNION_BRANCH", missing);
-        for branch in branches.iter().filter(|branch| corresponds(&reader[**branch], writer)) {
+        let mut candidates = Vec::from_iter(branches.iter().filter(|branch| corresponds(&reader[**branch], writer)));
+        // A reader prefers the writer's own type. It ignores logical types in that choice, so no later branch helps.
+        candidates.sort_by_key(|branch| reader[**branch].label() != writer.label());
+        for branch in candidates {
             problems = self.pair(*branch, writer_id)?;
-            if problems.is_empty() {
+            if problems.is_empty() || problems.change_meaning() {
                 break;
             }
         }
@@ -134,6 +140,23 @@ fn corresponds(reader: &Type, writer: &Type) -> bool {
                 && (reader.short_label() == writer.short_label() || reader.aliases.contains(writer.label()))
         }
     }
+}
+
+fn meaning_of(declared: &Type) -> Option<Meaning> {
+    let annotated = Meaning::of_annotations(&declared.properties, "connect.name");
+    match declared.logical {
+        // Connect's converters write this precision if they know none.
+        Some(Logical::Decimal { precision: 64, scale }) if annotated.is_some() => {
+            return Some(Meaning::Decimal { scale: scale.into(), precision: None });
+        }
+        Some(logical) => return Meaning::of_logical(logical),
+        None => {}
+    }
+    let logical_type = declared.properties.get("logicalType").and_then(Json::as_str);
+    if matches!(declared.kind, Kind::Bytes) && logical_type == Some("big-decimal") {
+        return Some(Meaning::BigDecimal);
+    }
+    annotated
 }
 
 fn describe(described: &Type) -> String {

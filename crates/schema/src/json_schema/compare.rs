@@ -1,7 +1,7 @@
 //! Decides whether a reader's JSON Schema accepts every value of a writer's. What it cannot show counts as a break.
 //!
 //! It makes Confluent's two exceptions: a property with a default may become required, and the alternatives of a
-//! `oneOf` are taken not to overlap.
+//! `oneOf` are taken not to overlap. A value must also keep its [`Meaning`].
 
 use std::cmp::Ordering;
 use std::collections::{HashMap, HashSet};
@@ -9,6 +9,7 @@ use std::collections::{HashMap, HashSet};
 use super::validate::Validator;
 use super::{Bound, Count, Node, NodeId, Schema, Types};
 use crate::compatibility::{Effort, Problems, Roles, TooComplex};
+use crate::meaning::{self, Meaning};
 use crate::{DataError, Decimal, Json};
 
 type Outcome = Result<Problems, TooComplex>;
@@ -89,7 +90,9 @@ impl Comparison<'_> {
         }
         let (reader_start, writer_start) = (self.reader.compatible.len(), self.writer.compatible.len());
         self.reader.known.insert((reader, writer, types), Problems::default());
+        let changed_meaning = self.meanings(reader, writer, types)?;
         let problems = match &written.values {
+            _ if !changed_meaning.is_empty() => changed_meaning,
             Some(values) => {
                 self.values(reader, writer, values.values().filter(|value| types.contains(Types::of(value))))?
             }
@@ -110,6 +113,20 @@ impl Comparison<'_> {
         }
         self.reader.known.insert((reader, writer, types), problems.clone());
         self.effort.leave(problems)
+    }
+
+    fn meanings(&mut self, reader: NodeId, writer: NodeId, types: Types) -> Outcome {
+        let read = meaning_of(self.reader.schema, reader, &mut self.effort)?;
+        let written = meaning_of(self.writer.schema, writer, &mut self.effort)?;
+        // The comparison of the parts decides for a node that combines several, and null has no meaning.
+        let is_combined = |node: &Node| node.in_place().next().is_some();
+        if types == Types::NULL
+            || (read.is_none() && is_combined(&self.reader.schema[reader]))
+            || (written.is_none() && is_combined(&self.writer.schema[writer]))
+        {
+            return Ok(Problems::default());
+        }
+        Ok(meaning::compare(read, written, self.roles))
     }
 
     fn values<'v>(&mut self, reader: NodeId, writer: NodeId, values: impl Iterator<Item = &'v Json>) -> Outcome {
@@ -389,6 +406,28 @@ impl Comparison<'_> {
         let Roles { reader, writer } = self.roles;
         Problems::one(kind, format!("the keyword {keyword} of {reader} rejects values that {writer} allows"))
     }
+}
+
+/// The node's own meaning, or that of a part of its `allOf`, or of its only alternative to null.
+fn meaning_of(schema: &Schema, id: NodeId, effort: &mut Effort) -> Result<Option<Meaning>, TooComplex> {
+    let mut queue = vec![id];
+    let mut seen = HashSet::new();
+    let mut found = None;
+    let mut types = Types::ALL;
+    while let Some(node) = queue.pop().map(|id| &schema[id]) {
+        found = found.or_else(|| Meaning::of_annotations(&node.annotations, "title"));
+        types = types.common(node.types);
+        effort
+            .spend((node.all_of.len() + node.any_of.len() + node.one_of.len()) / 16 + usize::from(!seen.is_empty()))?;
+        let mut others = node.any_of.iter().chain(&node.one_of).filter(|id| schema[**id].types != Types::NULL);
+        let only = match (others.next(), others.next()) {
+            (only, None) => only,
+            _ => None,
+        };
+        queue.extend(node.all_of.iter().chain(only).filter(|id| seen.insert(**id)));
+    }
+    // A decimal is a number, or else its unscaled bytes in Base64.
+    Ok(if types.contains(Types::STRING) { found } else { found.map(Meaning::with_scale_in_value) })
 }
 
 /// Whether the writer's bound implies the reader's. `looser` is the direction in which a bound allows more.

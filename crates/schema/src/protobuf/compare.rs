@@ -1,11 +1,14 @@
-//! Decides whether one Protobuf schema reads the messages of another, by Confluent's rules.
+//! Decides whether one Protobuf schema reads the messages of another, by Confluent's rules. A value must also keep its
+//! [`Meaning`].
 
 use std::collections::{HashSet, VecDeque};
 
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 
-use super::{Schema, oneof_of, type_name};
+use super::well_known::WellKnown;
+use super::{Schema, oneof_of, parameter, type_name};
 use crate::compatibility::{Problems, Roles};
+use crate::meaning::{self, Meaning};
 
 pub(crate) fn compare(reader: &Schema, writer: &Schema, roles: Roles) -> Problems {
     let packages = [reader, writer].map(|schema| format!("'{}'", schema.file.package_name()));
@@ -69,6 +72,7 @@ impl Comparison {
     }
 
     fn field(&mut self, reader: &FieldDescriptor, writer: &FieldDescriptor) {
+        self.problems.add(meaning::compare(meaning_of(reader), meaning_of(writer), self.roles).at(reader.full_name()));
         let kind = match (reader.kind(), writer.kind()) {
             _ if reader.is_group() != writer.is_group() || reader.is_map() != writer.is_map() => "FIELD_KIND_CHANGED",
             (Kind::Message(read), Kind::Message(written))
@@ -111,6 +115,14 @@ impl Comparison {
     fn report(&mut self, kind: &'static str, path: &str, description: String) {
         self.problems.add(Problems::one(kind, description).at(path));
     }
+}
+
+fn meaning_of(field: &FieldDescriptor) -> Option<Meaning> {
+    let number = |name: &str| parameter(field, name)?.parse().ok();
+    if field.kind().as_message().is_some_and(|message| WellKnown::of(message) == Some(WellKnown::Decimal)) {
+        return number("scale").map(|places| Meaning::ScaledDecimal { places });
+    }
+    Meaning::of_connect(parameter(field, "connect.name").as_deref(), number)
 }
 
 /// One representative of the types that share an encoding.

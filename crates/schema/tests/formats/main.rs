@@ -4,6 +4,7 @@
 
 mod avro;
 mod json_schema;
+mod meanings;
 mod protobuf;
 mod values;
 
