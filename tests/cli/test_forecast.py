@@ -429,7 +429,7 @@ def test_the_clients_that_lose_their_login_or_their_speed_are_named(make_cluster
         return admin.run(f"{line} --dry-run").stderr
 
     assert '"shop" (carol at 127.0.0.1) will need the new password' in forecast("users set carol")
-    assert '"shop" (carol at 127.0.0.1) will fail to log in again' in forecast("users delete carol")
+    assert '"shop" (carol at 127.0.0.1) will be disconnected and fail to log in again' in forecast("users delete carol")
     throttle = "quotas set --default-user producer_byte_rate=1000"
     wait_for("a rate", lambda: "will write at most 1000 B/s" in forecast(throttle))
     assert "warning" not in forecast("quotas set --default-user producer_byte_rate=1GB")

@@ -34,11 +34,11 @@ class Side:
         self.plaintext = Endpoint(cluster)
         self.port = sasl.add_listener(cluster.brokers[0], "LOGIN")
 
-    def add_scram_user(self):
+    def add_scram_user(self, name="alice"):
         salted = hashlib.pbkdf2_hmac("sha256", b"secret", b"salt", 4096)
-        user = {"Name": "alice", "Mechanism": 1, "Iterations": 4096, "Salt": b"salt", "SaltedPassword": salted}
+        user = {"Name": name, "Mechanism": 1, "Iterations": 4096, "Salt": b"salt", "SaltedPassword": salted}
         self.plaintext.call("AlterUserScramCredentials", 0, Upsertions=[user])
-        wait_for("the SCRAM user", lambda: self.run([login(SCRAM)]) == [(0, "", 0), "served"])
+        wait_for("the SCRAM user", lambda: self.run([login(SCRAM, name)]) == [(0, "", 0), "served"])
 
     def run(self, steps):
         """The result of each step on one connection, and whether it is served afterwards."""
@@ -177,6 +177,19 @@ def test_no_api_is_served_between_the_handshake_and_the_login(sides):
             assert vltava == kafka, api
         else:
             assert vltava[1:] == ["closed without a response"], api
+
+
+def test_a_deleted_user_loses_its_connections(sides):
+    """An intended difference: Kafka serves them until they must log in again, which by default is never."""
+    def is_served(side):
+        side.add_scram_user("leaver")
+        with wire.Connection(side.port, 60) as connection:
+            assert sasl.log_in(connection, SCRAM, "leaver", "secret").error == 0
+            side.plaintext.call("AlterUserScramCredentials", 0, Deletions=[{"Name": "leaver", "Mechanism": 1}])
+            wait_for("the deletion", lambda: side.run([login(SCRAM, "leaver")])[-1] != "served")
+            return sasl.is_served(connection)
+
+    assert [is_served(side) for side in sides] == [True, False]
 
 
 def test_sasl_requests_on_a_listener_without_sasl(sides):

@@ -13,6 +13,7 @@ from confluent_kafka.schema_registry import SchemaRegistryClient
 
 from console.pages import request
 from harness import certificates, sasl, wire
+from harness.commands import run_vltava
 from harness.every_login import SMALL_WITH_LONG_SESSION, EveryLogin
 from harness.peers import Wiretap
 from harness.processes import running, wait_for
@@ -67,6 +68,26 @@ def test_schemas_do_not_cross_a_plain_controller_listener(tmp_path):
         for broker in cluster.brokers:
             as_user(broker, "admin").register(f"subject-{broker.node_id}", record("Confidential"))
         assert wiretap.count(b"Confidential") == 0
+
+
+def test_a_remembered_login_ends_with_its_password(secured, tmp_path):
+    broker = secured.brokers[0]
+    login = secured.access("admin").write(tmp_path / "admin.properties")
+
+    def users(*arguments, **options):
+        run_vltava("users", *arguments, "leaver", "-b", broker.address, "--command-config", login, **options)
+
+    def is_accepted(secret):
+        with secured.access(None).open(broker.port) as connection:
+            return sasl.log_in(connection, "SCRAM-SHA-512", "leaver", secret).error == 0
+
+    users("create", input="old")
+    wait_for("the user", lambda: is_accepted("old"))
+    assert as_user(broker, "leaver", "old").get("/subjects") == []
+    users("delete")
+    users("create", input="new")
+    wait_for("the new user", lambda: is_accepted("new"))
+    assert as_user(broker, "leaver", "old").refusal("GET", "/subjects").code == 40101
 
 
 def test_every_broker_needs_tls_and_a_login(secured):

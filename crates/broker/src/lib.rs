@@ -105,6 +105,7 @@ pub struct Broker {
     frames: Arc<FramePools>,
     login_frames: Arc<FramePools>,
     login_pacer: Pacer,
+    revocations: network::revocation::Revocations,
     /// Set when the listeners open.
     handshake_pacer: OnceLock<Arc<Pacer>>,
     request_memory: RequestMemory,
@@ -159,6 +160,7 @@ impl Broker {
             frames: FramePools::new(memory.frame_bytes(), memory.spare_buffer_bytes()),
             login_frames: FramePools::for_logins(memory.login_bytes()),
             login_pacer: Pacer::default(),
+            revocations: network::revocation::Revocations::start(controller.images()),
             handshake_pacer: OnceLock::new(),
             logins: metrics::Logins::default(),
             counters: metrics::Counters::new(&config),

@@ -7,6 +7,7 @@ mod conversation;
 pub(crate) mod frame_pools;
 mod limits;
 mod metrics;
+pub(crate) mod revocation;
 pub mod server;
 pub(crate) mod stream;
 pub(crate) mod turns;

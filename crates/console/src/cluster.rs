@@ -4,6 +4,7 @@
 //! not answer, since they ask again soon. Changes go through a new [`Admin`], which retries.
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use axum::http::StatusCode;
@@ -20,6 +21,7 @@ use vltava_client::{Admin, ClientError, Connection, Consumer, ConsumerConfig, Gr
 use vltava_protocol::make;
 use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
 use vltava_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse, RequestResponsePair};
+use vltava_security::sasl::ClientConfig;
 use vltava_types::HostPort;
 
 use crate::Error;
@@ -37,7 +39,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 
 const MAX_IDLE_CONNECTIONS_PER_BROKER: usize = 6;
 
-/// An older connection is not reused, so that a deleted user or a changed password ends a session.
+/// An older connection is not reused, so that a changed password ends a session.
 const MAX_CONNECTION_AGE: Duration = Duration::from_secs(5 * 60);
 
 /// A value for each partition, by topic and index.
@@ -47,6 +49,8 @@ pub type ByPartition<T> = BTreeMap<String, BTreeMap<i32, T>>;
 pub struct Cluster {
     bootstrap: String,
     security: Security,
+    /// Of the SCRAM credential with which the session began.
+    first_salt: OnceLock<Option<Vec<u8>>>,
     /// By address.
     pool: Mutex<Pool<String>>,
     /// The broker that answered last, then the others.
@@ -68,6 +72,7 @@ impl Cluster {
         Self {
             bootstrap: bootstrap.to_owned(),
             security,
+            first_salt: OnceLock::new(),
             pool: Mutex::new(Pool::new(MAX_IDLE_CONNECTIONS_PER_BROKER, MAX_CONNECTION_AGE)),
             addresses: Mutex::default(),
             record_times: Mutex::default(),
@@ -78,6 +83,17 @@ impl Cluster {
     pub fn disconnect(&self) {
         self.pool.lock().clear();
         *self.record_times.lock() = RecordTimes::default();
+    }
+
+    /// Logs in, unless a connection is open. Brokers close those of a deleted user. Fails with status 401 also if the
+    /// user has been created again with the same password.
+    pub async fn check_login(&self) -> Result<(), Error> {
+        self.describe().await?;
+        let salt = self.security.sasl().and_then(ClientConfig::last_scram_salt);
+        if *self.first_salt.get_or_init(|| salt.clone()) != salt {
+            return Err(Error::new(StatusCode::UNAUTHORIZED, "the user's password was set again"));
+        }
+        Ok(())
     }
 
     pub async fn admin(&self) -> Result<Admin, Error> {

@@ -12,7 +12,7 @@ use axum::http::{HeaderMap, StatusCode};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use vltava_client::{Security, Settings};
 use vltava_host::{random, task};
 
@@ -30,6 +30,9 @@ const MAX_AGE: Duration = Duration::from_secs(12 * 60 * 60);
 
 /// A session without requests for this long closes its connections.
 const DISCONNECT_AFTER: Duration = Duration::from_secs(20);
+
+/// A request waits this long for a broker to confirm its user's login. The pages also work while no broker answers.
+const LOGIN_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The key of the one session of a console without login.
 const ANONYMOUS: &str = "";
@@ -69,7 +72,7 @@ impl Shared {
         }
         let credentials = [("sasl.mechanism", mechanism), ("sasl.username", name), ("sasl.password", password)];
         let cluster = cluster(access, &credentials)?;
-        cluster.describe().await?;
+        cluster.check_login().await?;
         let token = URL_SAFE_NO_PAD.encode(random::bytes::<32>());
         let registry = self.config.registry.as_ref().map(|registry| registry.for_user(Some((name, password))));
         self.insert(token.clone(), User { name: Some(name.to_owned()), cluster, registry })?;
@@ -82,11 +85,17 @@ impl Shared {
         }
     }
 
-    pub fn user(self: &Arc<Self>, headers: &HeaderMap) -> Result<User, Error> {
+    pub async fn user(self: &Arc<Self>, headers: &HeaderMap) -> Result<User, Error> {
         let access = self.access()?;
         if !access.mechanisms.is_empty() {
-            let user = token(headers).and_then(|token| self.sessions.find(token));
-            return user.ok_or_else(|| Error::new(StatusCode::UNAUTHORIZED, "log in to continue"));
+            let logged_out = || Error::new(StatusCode::UNAUTHORIZED, "log in to continue");
+            let user = token(headers).and_then(|token| self.sessions.find(token)).ok_or_else(logged_out)?;
+            let checked = timeout(LOGIN_CHECK_TIMEOUT, user.cluster.check_login()).await;
+            if matches!(checked, Ok(Err(error)) if error.status == StatusCode::UNAUTHORIZED) {
+                self.log_out(headers);
+                return Err(logged_out());
+            }
+            return Ok(user);
         }
         if let Some(user) = self.sessions.find(ANONYMOUS) {
             return Ok(user);
@@ -107,7 +116,7 @@ impl FromRequestParts<Arc<Shared>> for User {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, shared: &Arc<Shared>) -> Result<Self, Error> {
-        shared.user(&parts.headers)
+        Box::pin(shared.user(&parts.headers)).await
     }
 }
 

@@ -10,8 +10,16 @@ use crate::map::ImageMap;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScramCredentials {
     /// Invariant: every user has a credential.
-    users: ImageMap<String, BTreeMap<ScramMechanism, Arc<ScramCredential>>>,
+    users: ImageMap<String, BTreeMap<ScramMechanism, Entry>>,
     has_initial_users: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Entry {
+    credential: Arc<ScramCredential>,
+    /// Its address stays the same from the credential's creation to its deletion, through changes of the password.
+    /// It is not stored, and equality ignores it.
+    identity: Arc<()>,
 }
 
 /// What a server needs to verify a password. `Debug` shows only the iterations.
@@ -34,7 +42,16 @@ impl ScramCredentials {
     /// The user's credential for this mechanism.
     #[must_use]
     pub fn get(&self, user: &str, mechanism: ScramMechanism) -> Option<&ScramCredential> {
-        self.users.get(user)?.get(&mechanism).map(Arc::as_ref)
+        self.entry(user, mechanism).map(|entry| &*entry.credential)
+    }
+
+    /// Whether a credential of `earlier` has been deleted, even if it was created again. A replaced password is no
+    /// deletion, unless a snapshot was installed in between: a snapshot does not tell the two apart.
+    #[must_use]
+    pub fn was_deleted_since(&self, earlier: &Self, user: &str, mechanism: ScramMechanism) -> bool {
+        let entries = earlier.entry(user, mechanism).zip(self.entry(user, mechanism));
+        entries
+            .is_none_or(|(then, now)| !Arc::ptr_eq(&then.identity, &now.identity) && then.credential != now.credential)
     }
 
     /// The users that have a credential, ordered by name.
@@ -44,7 +61,7 @@ impl ScramCredentials {
 
     /// A user's credentials, ordered by mechanism.
     pub fn of_user(&self, user: &str) -> impl Iterator<Item = (ScramMechanism, &ScramCredential)> {
-        self.users.get(user).into_iter().flatten().map(|(mechanism, credential)| (*mechanism, credential.as_ref()))
+        self.users.get(user).into_iter().flatten().map(|(mechanism, entry)| (*mechanism, &*entry.credential))
     }
 
     /// Whether the initial users were ever stored. They may have been changed or deleted since.
@@ -59,13 +76,18 @@ impl ScramCredentials {
 
     pub(crate) fn set(&mut self, user: &str, mechanism: ScramMechanism, credential: Option<&ScramCredential>) {
         let credentials = self.users.get_or_default(user.to_owned());
-        match credential {
-            Some(credential) => credentials.insert(mechanism, Arc::new(credential.clone())),
-            None => credentials.remove(&mechanism),
-        };
+        let previous = credentials.remove(&mechanism);
+        if let Some(credential) = credential {
+            let identity = previous.map(|entry| entry.identity).unwrap_or_default();
+            credentials.insert(mechanism, Entry { credential: Arc::new(credential.clone()), identity });
+        }
         if credentials.is_empty() {
             self.users.remove(user);
         }
+    }
+
+    fn entry(&self, user: &str, mechanism: ScramMechanism) -> Option<&Entry> {
+        self.users.get(user)?.get(&mechanism)
     }
 }
 
@@ -107,6 +129,39 @@ impl ScramMechanism {
         match self {
             Self::Sha256 => 32,
             Self::Sha512 => 64,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ScramMechanism::{Sha256, Sha512};
+    use super::*;
+
+    /// A change sets the credential with this salt, or deletes it.
+    fn changed(earlier: &ScramCredentials, changes: &[(ScramMechanism, Option<u8>)]) -> ScramCredentials {
+        let mut later = earlier.clone();
+        for &(mechanism, salt) in changes {
+            let credential =
+                |salt| ScramCredential { salt: vec![salt], iterations: 4096, stored_key: vec![], server_key: vec![] };
+            later.set("alice", mechanism, salt.map(credential).as_ref());
+        }
+        later
+    }
+
+    #[test]
+    fn a_deletion_is_noticed_also_if_no_image_in_between_was_seen() {
+        let empty = ScramCredentials::default();
+        let earlier = changed(&empty, &[(Sha256, Some(1)), (Sha512, Some(1))]);
+        for (case, later, is_deleted) in [
+            ("replaced", changed(&earlier, &[(Sha256, Some(2))]), false),
+            ("the other mechanism deleted", changed(&earlier, &[(Sha512, None)]), false),
+            ("deleted", changed(&earlier, &[(Sha256, None)]), true),
+            ("created again", changed(&earlier, &[(Sha256, None), (Sha256, Some(2))]), true),
+            ("the same in a snapshot", changed(&empty, &[(Sha256, Some(1))]), false),
+            ("another in a snapshot", changed(&empty, &[(Sha256, Some(2))]), true),
+        ] {
+            assert_eq!(later.was_deleted_since(&earlier, "alice", Sha256), is_deleted, "{case}");
         }
     }
 }

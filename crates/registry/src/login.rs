@@ -13,24 +13,36 @@ use ring::hmac;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 use vltava_host::{clock, random};
-use vltava_security::sasl::{ClientConfig, Login, Mechanism, ScramUsers, ServerConfig, Step};
+use vltava_security::sasl::{ClientConfig, Login, Mechanism, ScramCredential, ScramUsers, ServerConfig, Step};
 use vltava_security::{AUDIT, Principal};
 
 use crate::Host;
 use crate::error::{Code, Result};
 use crate::workers::Workers;
 
-/// SCRAM is slow by design, so a login is remembered. A changed password stays valid for this long.
+/// SCRAM is slow by design, so a login is remembered for this long, unless its credential changes.
 const CACHE_TIME: Duration = Duration::from_secs(5);
 const MAX_CACHED: usize = 10_000;
 
 pub struct Logins {
     sasl: ServerConfig,
     host: Arc<dyn Host>,
-    /// Each principal and its expiry, by a keyed hash of the header, so that no password is kept.
-    cache: Mutex<HashMap<Vec<u8>, (Principal, Instant)>>,
+    /// By a keyed hash of the header, so that no password is kept.
+    cache: Mutex<HashMap<Vec<u8>, Arc<Cached>>>,
     cache_key: hmac::Key,
     workers: Workers,
+}
+
+struct Cached {
+    verified: Verified,
+    expiry: Instant,
+}
+
+struct Verified {
+    mechanism: Mechanism,
+    login: Login,
+    /// With SCRAM, the user's credential when the login began.
+    credential: Option<ScramCredential>,
 }
 
 impl Logins {
@@ -45,21 +57,24 @@ impl Logins {
             Code::Unauthenticated.error("Send a Kafka user and password with basic authentication, or a bearer token.")
         })?;
         let key = hmac::sign(&self.cache_key, header.as_bytes()).as_ref().to_vec();
-        if let Some((principal, _)) = self.cache.lock().get(&key).filter(|(_, expiry)| Instant::now() < *expiry) {
-            return Ok(principal.clone());
+        let cached = self.cache.lock().get(&key).cloned();
+        if let Some(Cached { verified, expiry }) = cached.as_deref()
+            && Instant::now() < *expiry
+            && self.credential(verified.mechanism, verified.login.principal.name()) == verified.credential
+        {
+            return Ok(verified.login.principal.clone());
         }
         match self.verify(header).await {
-            Ok((mechanism, login)) => {
-                let lifetime = self.sasl.session_lifetime(mechanism, &login, clock::now());
+            Ok(verified) => {
+                let principal = verified.login.principal.clone();
+                let lifetime = self.sasl.session_lifetime(verified.mechanism, &verified.login, clock::now());
                 let mut cache = self.cache.lock();
                 if cache.len() >= MAX_CACHED {
                     cache.clear();
                 }
-                cache.insert(
-                    key,
-                    (login.principal.clone(), Instant::now() + lifetime.unwrap_or(CACHE_TIME).min(CACHE_TIME)),
-                );
-                Ok(login.principal)
+                let expiry = Instant::now() + lifetime.unwrap_or(CACHE_TIME).min(CACHE_TIME);
+                cache.insert(key, Arc::new(Cached { verified, expiry }));
+                Ok(principal)
             }
             Err(reason) => {
                 tracing::info!(target: AUDIT, %peer, api = "SchemaRegistry", reason, "login failed");
@@ -69,12 +84,17 @@ impl Logins {
         }
     }
 
+    fn credential(&self, mechanism: Mechanism, user: &str) -> Option<ScramCredential> {
+        if let Mechanism::Scram(mechanism) = mechanism { self.host.scram_credential(mechanism, user) } else { None }
+    }
+
     /// The error is for the audit log only: it may tell whether a user exists.
-    async fn verify(self: &Arc<Self>, header: &str) -> Result<(Mechanism, Login), String> {
+    async fn verify(self: &Arc<Self>, header: &str) -> Result<Verified, String> {
         let (scheme, credentials) = header.split_once(' ').unwrap_or_default();
         if scheme.eq_ignore_ascii_case("bearer") {
             let message = format!("n,,\x01auth=Bearer {}\x01\x01", credentials.trim());
-            return self.exchange(Mechanism::OAuthBearer, message.into(), |_| None).await;
+            let login = self.exchange(Mechanism::OAuthBearer, message.into(), |_| None).await?;
+            return Ok(Verified { mechanism: Mechanism::OAuthBearer, login, credential: None });
         }
         let decoded = STANDARD.decode(credentials.trim()).ok().and_then(|bytes| String::from_utf8(bytes).ok());
         let pair = decoded.filter(|_| scheme.eq_ignore_ascii_case("basic")).ok_or("malformed Authorization header")?;
@@ -82,14 +102,15 @@ impl Logins {
         self.workers.run(move || runtime.block_on(logins.verify_password(&pair))).await
     }
 
-    async fn verify_password(&self, pair: &str) -> Result<(Mechanism, Login), String> {
+    async fn verify_password(&self, pair: &str) -> Result<Verified, String> {
         let (user, password) = pair.split_once(':').ok_or("the credentials have no password")?;
         let mut reasons = format!("user {:?}", &user[..user.floor_char_boundary(100)]);
         for mechanism in self.sasl.mechanisms().filter(|mechanism| *mechanism != Mechanism::OAuthBearer) {
             let config = ClientConfig::with_password(mechanism, user, password).map_err(|error| error.to_string())?;
             let (mut client, first) = config.begin().await.map_err(|error| error.to_string())?;
+            let credential = self.credential(mechanism, user);
             match self.exchange(mechanism, first, |challenge| client.step(challenge).ok()?).await {
-                Ok(login) => return Ok(login),
+                Ok(login) => return Ok(Verified { mechanism, login, credential }),
                 Err(reason) => reasons += &format!("; {mechanism}: {reason}"),
             }
         }
@@ -101,7 +122,7 @@ impl Logins {
         mechanism: Mechanism,
         mut message: Vec<u8>,
         mut answer: impl FnMut(&[u8]) -> Option<Vec<u8>>,
-    ) -> Result<(Mechanism, Login), String> {
+    ) -> Result<Login, String> {
         let mut server = self.sasl.begin(mechanism).ok_or_else(|| format!("{mechanism} is not enabled"))?;
         let find = |mechanism, user: &str| self.host.scram_credential(mechanism, user);
         loop {
@@ -109,7 +130,7 @@ impl Logins {
             let step = server.step(&message, ScramUsers { find: &find, decoy_seed: &[] }).await;
             match step.map_err(|error| error.to_string())? {
                 Step::Continue(challenge) => message = answer(&challenge).unwrap_or_default(),
-                Step::Done { login, .. } => return Ok((mechanism, login)),
+                Step::Done { login, .. } => return Ok(login),
             }
         }
     }

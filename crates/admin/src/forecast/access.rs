@@ -88,7 +88,7 @@ fn of_transactional_ids(
     effects
 }
 
-/// Open connections stay. A broker does not say which mechanism a client has used.
+/// Only a deletion closes open connections. A broker does not say which mechanism a client has used.
 pub fn of_credentials(changes: &[Change], facts: &Facts) -> Vec<Effect> {
     let mut by_user = BTreeMap::<(&str, bool), (Vec<usize>, Vec<&str>)>::new();
     for (index, change) in changes.iter().enumerate() {
@@ -112,7 +112,11 @@ pub fn of_credentials(changes: &[Change], facts: &Facts) -> Vec<Effect> {
         }
         let clients = Vec::from_iter(facts.applications().filter(|client| client.user == user));
         if !clients.is_empty() {
-            let consequence = if is_deleted { "fail to log in again" } else { "need the new password to log in again" };
+            let consequence = if is_deleted {
+                "be disconnected and fail to log in again"
+            } else {
+                "need the new password to log in again"
+            };
             let text = format!("{} will {consequence} with {mechanisms}", name_clients(&clients));
             effects.push(Effect::new(&causes, text));
         }

@@ -27,7 +27,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use futures::FutureExt as _;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use prometheus_client::metrics::histogram::Histogram;
 use tokio::io::{AsyncRead, AsyncWriteExt as _};
 use tokio::sync::watch;
@@ -122,6 +123,7 @@ pub(crate) async fn serve(
             | Ended::Refused { refusal: Refusal::UnconfirmedCoordinator, .. }
             | Ended::NotLoggedIn
             | Ended::SessionExpired
+            | Ended::SessionRevoked
             | Ended::Evicted
             | Ended::OverBudget
             | Ended::OverLimit(_)
@@ -169,6 +171,8 @@ enum Ended {
     NotLoggedIn,
     #[error("the SASL session expired, and the client did not log in again")]
     SessionExpired,
+    #[error("the credential that the client logged in with was deleted")]
+    SessionRevoked,
     /// [`super::buffers`] has logged it.
     #[error("the connection had stalled, and the broker needed the memory of its buffers")]
     Evicted,
@@ -281,12 +285,15 @@ async fn handle_requests<R: AsyncRead + Unpin>(
     let (clients, tally) = (&broker.counters.clients, &Arc::<Tally>::default());
     let software = &ClientSoftware::default();
     let mut session = None;
+    // The set polls its one future only when that was woken, so a request takes no lock that connections share.
+    let mut revocation = FuturesUnordered::new();
     if let Some(config) = sasl {
         let logged_in = tokio::select! {
             biased;
             () = stopped(stopping) => return Ok(()),
             logged_in = Session::log_in(Channel { broker, info, frames, responses, tally, software }, &config) => logged_in?,
         };
+        revocation.push(broker.revocations.clone().revoked(logged_in.login.clone(), info));
         principal = session.insert(logged_in).login.principal.clone();
         client.principal = principal.clone();
     }
@@ -309,6 +316,7 @@ async fn handle_requests<R: AsyncRead + Unpin>(
             let next = pin!(connection_meter.work().measure(next));
             tokio::select! {
                 biased;
+                Some(()) = revocation.next() => return Err(Ended::SessionRevoked),
                 frame = turns.run(next) => frame?,
                 () = stopped(stopping) => None,
             }
@@ -403,6 +411,8 @@ async fn handle_requests<R: AsyncRead + Unpin>(
                     let begun = pin!(connection_meter.work().measure(begun));
                     tokio::select! {
                         biased;
+                        // Other requests are answered, such as the one by which a user deletes itself.
+                        Some(()) = revocation.next(), if waits_for_others(header.api) => return Err(Ended::SessionRevoked),
                         never = report_disconnect(frames, &caller), if header.api == ApiKey::ShareFetch => match never {},
                         answer = turns.run(begun) => answer,
                         never = release_while_waiting(&mut share, header.api) => match never {},
@@ -483,9 +493,13 @@ async fn stay_idle<R: AsyncRead + Unpin>(
     Ok(outcome.map_err(|_| Ended::Idle)??)
 }
 
+const fn waits_for_others(api: ApiKey) -> bool {
+    matches!(api, ApiKey::Fetch | ApiKey::ShareFetch | ApiKey::JoinGroup | ApiKey::SyncGroup)
+}
+
 /// A request that waits for other clients must not keep the memory that their frames need.
 async fn release_while_waiting(share: &mut Option<Share>, api: ApiKey) -> Infallible {
-    if share.is_some() && matches!(api, ApiKey::Fetch | ApiKey::ShareFetch | ApiKey::JoinGroup | ApiKey::SyncGroup) {
+    if share.is_some() && waits_for_others(api) {
         tokio::time::sleep(HANDOVER_TIMEOUT).await;
         *share = None;
     }

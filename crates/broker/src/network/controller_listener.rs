@@ -1,13 +1,15 @@
 //! Serves admin clients that set `bootstrap.controllers` (KIP-919), which works while the brokers are down.
 //!
 //! A controller listener describes the controllers, the quorum and the features, and changes nothing. It uses the
-//! listener's TLS and SASL, and the cluster's ACLs. A session that expires ends its connection.
+//! listener's TLS and SASL, and the cluster's ACLs. A session that expires or is revoked ends its connection.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
@@ -33,6 +35,7 @@ use crate::authorizer::{authorized_operations, configured_authorizer};
 use crate::config::BrokerConfig;
 use crate::controller::Controller;
 use crate::network::conversation::{Conversation, Failure, LoginChannel, encode};
+use crate::network::revocation::Revocations;
 
 const SERVED: [ApiKey; 5] = [
     ApiKey::SaslHandshake,
@@ -53,7 +56,7 @@ pub struct ControllerClients {
     node_id: BrokerId,
     authorizer: Option<Authorizer>,
     max_idle: Duration,
-    controller: OnceLock<Arc<dyn Controller>>,
+    opened: OnceLock<(Arc<dyn Controller>, Revocations)>,
     slots: Mutex<Slots>,
 }
 
@@ -75,14 +78,15 @@ impl ControllerClients {
             node_id: config.node_id,
             authorizer: configured_authorizer(config),
             max_idle: config.network.connections_max_idle.unwrap_or(Duration::MAX),
-            controller: OnceLock::new(),
+            opened: OnceLock::new(),
             slots: Mutex::new(Slots::new(MAX_CLIENTS)),
         }
     }
 
     /// Begins to serve clients. The node must be part of a cluster.
     pub fn open(&self, controller: Arc<dyn Controller>) {
-        self.controller.get_or_init(|| controller);
+        let revocations = Revocations::start(controller.images());
+        self.opened.get_or_init(|| (controller, revocations));
     }
 
     /// Serves a connection that is not from another node. `principal` is that of its certificate, and `first_bytes`
@@ -96,24 +100,29 @@ impl ControllerClients {
         if !is_request(&first_bytes) {
             return tracing::warn!(from = %peer, ?first_bytes, "closed a connection that is not from another node");
         }
-        let Some(controller) = self.controller.get() else { return };
+        let Some((controller, revocations)) = self.opened.get() else { return };
         let info = ConnectionInfo { peer, listener: listener.name().to_owned() };
         let mut client =
             Client { node: self, controller: &**controller, info, principal, transport, first_bytes: &first_bytes };
         let slot = self.slots.lock().await.take().await;
-        slot.unless_evicted(Box::pin(client.serve(listener))).await;
+        slot.unless_evicted(Box::pin(client.serve(listener, revocations))).await;
         let _ = timeout(WRITE_TIMEOUT, client.transport.shutdown()).await;
     }
 }
 
 impl Client<'_> {
     /// Returns when the connection is to be closed.
-    async fn serve(&mut self, listener: &SecuredListener) -> Option<()> {
+    async fn serve(&mut self, listener: &SecuredListener, revocations: &Revocations) -> Option<()> {
+        let info = self.info.clone();
         let mut expires_at = None;
+        let mut revocation = FuturesUnordered::new();
         if let Some(sasl) = listener.sasl() {
-            let info = self.info.clone();
             match Conversation::new(self, sasl, None).run(&info, None).await {
-                Ok(login) => (self.principal, expires_at) = (login.principal, login.expires_at),
+                Ok(login) => {
+                    self.principal = login.principal.clone();
+                    expires_at = login.expires_at;
+                    revocation.push(revocations.clone().revoked(login, &info));
+                }
                 Err(failure) => {
                     let response = failure?.response;
                     sleep(sasl.failure_delay()).await;
@@ -123,7 +132,11 @@ impl Client<'_> {
             }
         }
         loop {
-            let request = timeout(self.node.max_idle, self.read_frame()).await.ok()?.ok()?;
+            let request = tokio::select! {
+                biased;
+                Some(()) = revocation.next() => return None,
+                request = timeout(self.node.max_idle, self.read_frame()) => request.ok()?.ok()?,
+            };
             if expires_at.is_some_and(|at| at <= Instant::now()) {
                 return None;
             }

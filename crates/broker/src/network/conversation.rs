@@ -8,6 +8,7 @@ use tokio::time::Instant;
 use tracing::info;
 use vltava_host::clock;
 use vltava_metadata::ClusterImage;
+use vltava_metadata::scram::ScramCredentials;
 use vltava_protocol::frame::{self, FrameError, Header, Incoming};
 use vltava_protocol::make;
 use vltava_protocol::messages::{
@@ -36,10 +37,13 @@ pub(super) trait LoginChannel {
 }
 
 /// A successful login.
+#[derive(Clone)]
 pub(super) struct Login {
     pub principal: Principal,
     pub mechanism: Mechanism,
     pub expires_at: Option<Instant>,
+    /// As of the mechanism's first step, in which SCRAM looks the user up.
+    pub credentials: Arc<ScramCredentials>,
 }
 
 /// One login in progress.
@@ -122,12 +126,14 @@ impl<'a, L: LoginChannel> Conversation<'a, L> {
             let _ = self.channel.read_frame().await;
             return Err(Failure::new("the mechanism differs from that of the first login"));
         }
+        let mut first_credentials = None;
         loop {
             let (envelope, message) = match self.read_message(header.version).await {
                 Ok(read) => read,
                 Err(failure) => return Err(exchange.pending_failure().map_or(failure, Failure::from)),
             };
             let image = self.channel.admit_step().await;
+            let credentials = Arc::clone(first_credentials.get_or_insert_with(|| Arc::clone(&image.scram_credentials)));
             let find = |mechanism, user: &str| scram_credential(&image, mechanism, user);
             match exchange.step(&message, ScramUsers { find: &find, decoy_seed: image.cluster_id.as_bytes() }).await {
                 Ok(Step::Continue(challenge)) => self.channel.send(envelope.wrap(challenge, None)).await,
@@ -136,7 +142,7 @@ impl<'a, L: LoginChannel> Conversation<'a, L> {
                     let lifetime = self.config.session_lifetime(mechanism, &login, clock::now());
                     let expires_at = lifetime.and_then(|lifetime| Instant::now().checked_add(lifetime));
                     self.channel.send(envelope.wrap(response, lifetime)).await;
-                    return Ok(Login { principal: login.principal, mechanism, expires_at });
+                    return Ok(Login { principal: login.principal, mechanism, expires_at, credentials });
                 }
                 Err(error) => {
                     let response = envelope.reject(&error.client_message(mechanism, self.previous.is_some()));

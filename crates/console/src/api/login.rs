@@ -20,7 +20,7 @@ pub struct Credentials {
 
 /// The user, or else the mechanisms to log in with.
 pub async fn session(State(shared): State<Arc<Shared>>, headers: HeaderMap) -> Reply {
-    match shared.user(&headers) {
+    match shared.user(&headers).await {
         Ok(user) => Ok(Json(json!({
             "user": user.name,
             "version": env!("CARGO_PKG_VERSION"),

@@ -97,6 +97,12 @@ impl ClientConfig {
         if let Credentials::Scram(identity) = &self.credentials { Some(identity.credential()) } else { None }
     }
 
+    /// With SCRAM, the salt of the latest login. It changes whenever the user's password is set.
+    #[must_use]
+    pub fn last_scram_salt(&self) -> Option<Vec<u8>> {
+        if let Credentials::Scram(identity) = &self.credentials { identity.last_salt() } else { None }
+    }
+
     /// These credentials as the value of an HTTP `Authorization` header. Unlike a SCRAM login, it reveals the password.
     pub async fn http_authorization(&self) -> Result<String, ClientError> {
         let user_info = match &self.credentials {

@@ -32,6 +32,8 @@ pub(super) fn trouble(ended: &Ended, listener: &str) -> Option<(Kind, String)> {
         Ended::Read(ReadError::Truncated | ReadError::Io(_)) | Ended::Idle => return None,
         // These are troubles of their own kinds.
         Ended::NotLoggedIn | Ended::OverLimit(_) => return None,
+        // An administrator has asked for it.
+        Ended::SessionRevoked => return None,
         // This sends every client to another broker, and the node reports its isolation.
         Ended::Isolated => return None,
     };

@@ -40,6 +40,10 @@ impl Identity {
         (self.user.clone(), ScramCredential::from_password(self.mechanism, &self.password, scram::DEFAULT_ITERATIONS))
     }
 
+    pub fn last_salt(&self) -> Option<Vec<u8>> {
+        self.last_salted.lock().as_ref().map(|last| last.salt.clone())
+    }
+
     fn salted_password(&self, salt: &[u8], iterations: u32) -> Vec<u8> {
         let mut last = self.last_salted.lock();
         last.take_if(|last| last.salt != salt || last.iterations != iterations);
