@@ -42,7 +42,7 @@ ARGUMENTS = {
     "transactions describe": ["id"], "transactions abort": ["id"],
     "configs describe": ["topic t"], "configs set": ["topic t retention.ms=1"],
     "configs unset": ["topic t retention.ms"],
-    "users set": ["alice"], "users delete": ["alice"],
+    "users create": ["bob"], "users set": ["alice"], "users delete": ["alice"],
     "acls allow": ["alice read --topic t"], "acls deny": ["alice read --topic t"], "acls delete": ["--topic t"],
     "acls explain": ["alice --topic t"],
     "quotas set": ["--user alice producer_byte_rate=1"], "quotas unset": ["--user alice"],

@@ -6,12 +6,14 @@ import subprocess
 
 import pytest
 
+from harness import wire
 from harness.commands import vltava
 from harness.processes import Cluster, binary, running, wait_for
 from harness.topics import produce
 
 AUTHORIZER = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
 DRIFT = 3
+INCREMENTAL_ALTER_CONFIGS, PASSWORDS_TAG = 44, 0x5650
 
 EVERYTHING = """\
 topics:
@@ -122,9 +124,49 @@ def test_a_file_is_applied_once_and_drift_is_reported(tool):
 def test_a_bad_file_changes_nothing(tool, rest, message):
     text = "topics:\n  - name: innocent\n" + rest
     assert message in tool.apply(text, "--yes", code=1).stderr
-    # A check reads no secret.
+    # A check needs no secret.
     tool.apply(text, "--check", code=DRIFT if "NOT_SET" in rest else 1)
     assert "innocent" not in tool.topics()
+
+
+def test_another_password_is_a_destructive_change(single, tool, tmp_path):
+    text, file = "users: [{name: billing, password: {file: password}}]", tmp_path / "password"
+    file.write_text("production")
+    tool.apply(text, "--yes")
+    for flags in (["--check"], [], ["--yes", "--allow-destructive"]):
+        done = tool.apply(text, *flags)
+        assert (done.stdout, done.stderr) == ("", "no changes: the cluster matches\n")
+
+    file.write_text("hunter2")
+    assert "user billing" in tool.apply(text, "--check", code=DRIFT).stdout
+    assert "replaces its SCRAM-SHA-512 password" in tool.apply(text, "--yes", code=1).stderr
+    tool.apply(text, "--check", code=DRIFT)
+    assert "applied 2 changes" in tool.apply(text, "--yes", "--allow-destructive").stderr
+    tool.apply(text, "--check")
+    assert "login failed" not in single.brokers[0].log_text()
+
+    file.unlink()
+    assert "billing is neither compared nor changed" in tool.apply(text, "--check").stderr
+    tool.run("users", "delete", "billing")
+
+
+def test_only_a_caller_who_may_replace_a_password_can_compare_it(make_cluster, tmp_path):
+    cluster = make_cluster(1, **AUTHORIZER, allow_everyone_if_no_acl_found="true")
+    tool = Tool(tmp_path, "-b", cluster.bootstrap)
+    text = "users: [{name: shop, password: {env: SECRET}}]"
+    tool.apply(text, "--yes")
+
+    def answer():
+        question = json.dumps({"user": "shop", "mechanism": 1, "fingerprint": []}).encode()
+        tag = b"\1" + wire.uvarint(PASSWORDS_TAG) + wire.uvarint(len(question)) + question
+        with cluster.brokers[0].connect() as connection:
+            return connection.call(INCREMENTAL_ALTER_CONFIGS, 1, b"\1\0" + tag, flexible=True).data
+
+    assert b"salt" in answer()
+    vltava(cluster, "kafka-acls", "--add", "--allow-principal", "User:*", "--operation", "Describe", "--cluster")
+    said = tool.apply(text, "--check").stderr
+    assert "needs ALTER on the cluster" in said and "the cluster matches" not in said
+    assert b"salt" not in answer() and b"needs Alter" in answer()
 
 
 def test_a_broker_applies_the_file_of_its_variable(make_cluster, tmp_path, monkeypatch):

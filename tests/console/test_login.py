@@ -13,6 +13,7 @@ from console.pages import click, request, row, visit
 from harness import certificates
 from harness.processes import binary, free_ports, wait_for
 
+MECHANISMS = ("SCRAM-SHA-256", "SCRAM-SHA-512")
 ROUTES = {
     None: ["events",
            "cluster", "throughput", "topics", "topics/lag?names=a", "topic?name=a", "topic/configs?name=a", "groups",
@@ -135,6 +136,46 @@ def test_a_user_can_do_what_the_acls_allow_and_no_more(page, secured):
 
     request(secured, "/api/logout", {}, x_vltava_session=page.evaluate("localStorage['vltava-session']"))
     expect(page.get_by_role("heading", name="Log in")).to_be_visible()
+
+
+def test_add_user_asks_before_it_replaces_the_password_of_every_mechanism(page, secured):
+    def accepts(password):
+        logins = ({"mechanism": mechanism, "user": "shop", "password": password} for mechanism in MECHANISMS)
+        return [request(secured, "/api/login", login)[0] == 200 for login in logins]
+
+    admin = token_of(secured, "admin", secured.password)
+    for mechanism in MECHANISMS:
+        credential = {"name": "shop", "mechanism": mechanism, "password": "leaked", "replace": True}
+        assert request(secured, "/api/users", credential, x_vltava_session=admin)[0] == 200
+    visit(page, secured, "security?tab=users")
+    log_in(page, "admin", secured.password)
+    form = page.get_by_role("dialog")
+    click(page, "Add user")
+    form.get_by_label("User name").fill("shop")
+    form.get_by_label("Password").fill("fresh")
+    click(form, "Save")
+    expect(form).to_contain_text("User shop already exists")
+    assert accepts("leaked") == [True, True]
+    click(form, "Replace password")
+    expect(form).to_have_count(0)
+    assert (accepts("leaked"), accepts("fresh")) == ([False, False], [True, True])
+
+
+@pytest.mark.parametrize("is_created_again", [False, True])
+def test_a_deleted_users_session_ends(secured, is_created_again):
+    def set_password(password):
+        credential = {"name": "leaver", "mechanism": "SCRAM-SHA-512", "password": password}
+        assert request(secured, "/api/users", credential, x_vltava_session=admin)[0] == 200
+
+    admin = token_of(secured, "admin", secured.password)
+    set_password("same")
+    session = {"x_vltava_session": token_of(secured, "leaver", "same")}
+    set_password(None)
+    if is_created_again:
+        set_password("same")
+    # This route needs nothing of the brokers.
+    wait_for("the end of the session", lambda: "user" not in json.loads(request(secured, "/api/session", **session)[1]))
+    assert request(secured, "/api/topics", **session) == (401, "log in to continue")
 
 
 @pytest.mark.long

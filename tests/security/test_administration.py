@@ -156,6 +156,15 @@ def test_a_password_works_until_it_is_changed_or_deleted(broker):
     assert "has no SCRAM credential" in run(broker, "users delete alice", code=1)
 
 
+def test_create_replaces_no_password(broker):
+    run(broker, "users create taken --mechanism SCRAM-SHA-256", b"first")
+    for option in ("", "--mechanism SCRAM-SHA-512", "--dry-run"):
+        assert "already exists" in run(broker, f"users create taken {option}", b"second", 1)
+    assert not logs_in(broker, "taken", "second", "SCRAM-SHA-512")
+    assert [row[2] for row in run(broker, "users create taken", b"first")] == ["unchanged", "set"]
+    assert logs_in(broker, "taken", "first") and logs_in(broker, "taken", "first", "SCRAM-SHA-512")
+
+
 def test_password_files_as_editors_save_them(broker, tmp_path):
     file = tmp_path / "password"
     for number, (encoding, end) in enumerate((("utf-8", ""), ("utf-8-sig", "\r\n\r\n"), ("utf-16", "\r\n"))):

@@ -12,6 +12,7 @@ pub mod events;
 pub mod history;
 pub mod inventory;
 pub mod mirrors;
+pub mod passwords;
 pub mod rebalances;
 pub mod redrive_checks;
 pub mod remedies;

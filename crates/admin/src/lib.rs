@@ -71,6 +71,8 @@ pub mod time;
 pub mod topics;
 #[cfg(feature = "tools")]
 pub mod units;
+#[cfg(feature = "tools")]
+pub mod users;
 
 pub use notices::{Monitor, Notices};
 pub use vltava_admin_messages::{inventory, redrive_checks, remedies, reports, setup};

@@ -2,10 +2,10 @@
 
 import { get, post } from "./api.js";
 import { h, render } from "./dom.js";
-import { deletionDialog, forecastDialog } from "./forecast.js";
+import { deletionDialog, effects, forecastDialog } from "./forecast.js";
 import { bytes } from "./format.js";
 import { table } from "./tables.js";
-import { badge, changeButton, field, heading, live, select, tabs } from "./widgets.js";
+import { badge, changeButton, dialog, field, heading, live, notice, select, tabs } from "./widgets.js";
 
 export function securityPage(view) {
   return [heading("Security"), tabs(view, {}, { ACLs: aclsTab, Users: usersTab, Quotas: quotasTab })];
@@ -58,7 +58,8 @@ function usersTab(view) {
   const add = h("div");
   const list = live(view, 0, async () => {
     const [{ users }, { security: mayChange }] = await Promise.all(["users", "cluster/offers"].map((path) => get(path, {}, view.signal)));
-    render(add, mayChange && changeButton("Add user", setPassword, { class: "primary" }));
+    const open = () => addUser((credential) => change(view, list, "users", credential));
+    render(add, mayChange && changeButton("Add user", open, { class: "primary" }));
     return h("div.card", table(users, {
       User: (user) => h("span.name", user.name),
       Mechanism: (user) => user.mechanism,
@@ -67,18 +68,40 @@ function usersTab(view) {
         mayChange && removal(view, list, `the ${mechanism} credential of ${name}`, "users", { name, mechanism, password: null }, "delete_credential"),
     }, "No SCRAM users found.", { noun: "users" }));
   });
-  const setPassword = () => forecastDialog({
+  return [add, list];
+}
+
+/** For a user that exists, the dialog says so, and replaces the password on the next click. */
+function addUser(submit) {
+  const shown = h("div.stack.outcome", { role: "status" });
+  let replaced = null;
+  const form = dialog({
     title: "Add a user or change a password",
     action: "Save",
     content: [
-      field("User name", h("input", { name: "name", required: true })),
+      field("User name", h("input", { name: "name", required: true, oninput: () => askToReplace(null) })),
       field("Password", h("input", { name: "password", type: "password", required: true, autocomplete: "new-password" })),
       field("Mechanism", select({ name: "mechanism" }, ["SCRAM-SHA-512", "SCRAM-SHA-256"])),
+      shown,
     ],
-    change: ({ name, mechanism }) => ({ change: "set_password", name, mechanism }),
-    submit: (credential) => change(view, list, "users", credential),
+    submit: async (credential) => {
+      try {
+        return await submit({ ...credential, replace: credential.name === replaced });
+      } catch (error) {
+        if (error.status !== 409) throw error;
+        const { name, mechanism } = credential;
+        askToReplace(name, await post("forecast", { change: "set_password", name, mechanism }).catch(() => null));
+        return false;
+      }
+    },
   });
-  return [add, list];
+  const askToReplace = (name, forecast) => {
+    const confirm = form.querySelector("footer").lastChild;
+    replaced = name;
+    confirm.textContent = name ? "Replace password" : "Save";
+    confirm.className = name ? "danger solid" : "primary";
+    render(shown, name && notice(`User ${name} already exists. Its clients will need the new password to log in again, with any mechanism.`), forecast && effects(forecast));
+  };
 }
 
 function quotasTab(view) {

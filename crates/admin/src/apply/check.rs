@@ -54,7 +54,7 @@ pub async fn check(
     Ok(checked)
 }
 
-/// A secret that the files give is not missing, although it was not read.
+/// A secret that the files give is not missing, although it could not be read.
 fn assume_secrets(desired: &mut Desired, state: &State) {
     for user in desired.users.iter_mut().flat_map(|users| users.values_mut()).filter(|user| !user.is_hidden) {
         // Validation sends no password.

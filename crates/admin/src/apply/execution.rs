@@ -166,10 +166,7 @@ async fn send(
             let is_denial = matches!(&error, Some(AdminError::Api(error)) if requests::is_denial(error));
             Vec::from_iter(error.map(|error| Refusal { message: first.problem(error), is_denial }))
         }
-        Change::SetPassword { user, mechanism, password, iterations } => {
-            let change = ScramChange::Set { mechanism: *mechanism, password, iterations: *iterations };
-            alone(cause(admin.alter_scram_credentials(user, &[change]).await))
-        }
+        Change::SetPassword { new, .. } => alone(cause(new.set(admin).await)),
         Change::DeleteCredential { user, mechanism } => {
             alone(cause(admin.alter_scram_credentials(user, &[ScramChange::Delete(*mechanism)]).await))
         }

@@ -44,7 +44,7 @@ impl State {
     }
 }
 
-/// Passwords are left out: they are new, or are set again on every run.
+/// New passwords are left out, because they affect no client.
 fn change(step: &Step) -> Option<forecast::Change> {
     Some(match &step.change {
         Change::Configs { resource, alterations } => {
@@ -58,6 +58,9 @@ fn change(step: &Step) -> Option<forecast::Change> {
         Change::Partitions { topic, to, .. } => forecast::Change::Partitions { topic: topic.clone(), count: *to },
         Change::DeleteTopic(name) => forecast::Change::DeleteTopic(name.clone()),
         Change::Quota { entity, limits } => forecast::Change::Quota { entity: entity.clone(), limits: limits.clone() },
+        Change::SetPassword { new, is_replaced: true } => {
+            forecast::Change::SetPassword { user: new.user.clone(), mechanism: new.credentials.first()?.0 }
+        }
         Change::DeleteCredential { user, mechanism } => {
             forecast::Change::DeleteCredential { user: user.clone(), mechanism: *mechanism }
         }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::Context as _;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use vltava_acl::{AclBinding, AclFilter, Authorizer};
+use vltava_admin_messages::passwords::PASSWORDS;
 use vltava_client::admin::{ConfigResourceType, QuotaEntity, ScramIterations};
 use vltava_client::{Admin, AdminError, ApiError};
 use vltava_metadata::configs::{ConfigSource, CopyClass, copy_class};
@@ -15,10 +16,12 @@ use vltava_types::ErrorCode;
 
 use super::desired::{Desired, FileError, Resource};
 use super::plan::is_internal;
-use super::requests::{BATCH, has_denial};
-use crate::failures::cannot;
+use super::requests::{BATCH, has_denial, may_alter_cluster};
+use crate::failures::{cannot, some_of};
 use crate::forecast::Levels;
 use crate::lookup::topic_name;
+use crate::rpc::Failure;
+use crate::users::Comparer;
 
 const CONCURRENT_REQUESTS: usize = 8;
 
@@ -28,6 +31,10 @@ pub struct State {
     pub topics: BTreeMap<String, Vec<usize>>,
     pub configs: BTreeMap<Resource, Configs>,
     pub users: BTreeMap<String, ScramIterations>,
+    /// The stored credentials that do not have the files' passwords.
+    pub(super) other_passwords: BTreeSet<(String, ScramMechanism)>,
+    /// Some stored passwords could not be compared with the files', and are kept.
+    pub has_uncompared_passwords: bool,
     /// `None` without an authorizer.
     pub acls: Option<BTreeSet<AclBinding>>,
     pub quotas: BTreeMap<QuotaEntity, BTreeMap<String, f64>>,
@@ -116,6 +123,54 @@ impl State {
             }
         }
         Ok(state)
+    }
+
+    /// Finds the stored passwords that differ from the files'. Those that the cluster does not compare count as
+    /// different with `assumes_different`, and are otherwise kept with a warning.
+    pub async fn compare_passwords(
+        &mut self,
+        admin: &mut Admin,
+        desired: &Desired,
+        assumes_different: bool,
+    ) -> anyhow::Result<()> {
+        let mut credentials = vec![];
+        for (name, user) in desired.users.iter().flatten().filter(|(_, user)| !user.is_hidden) {
+            let stored = self.users.get(name).into_iter().flatten();
+            credentials.extend(stored.map(|(mechanism, _)| (name, *mechanism, &user.password)));
+        }
+        if credentials.is_empty() {
+            return Ok(());
+        }
+        admin.restart_time_limit();
+        // Asking without the right would fill the audit log with denials.
+        let may_compare = may_alter_cluster(admin).await.map_err(cannot("describe the cluster"))?;
+        let mut comparer = Comparer::new(admin);
+        let mut uncompared = BTreeMap::<String, BTreeSet<&String>>::new();
+        for (name, mechanism, password) in credentials {
+            let is_stored = match password {
+                None => Err(Failure::new("its file or variable cannot be read")),
+                Some(_) if !may_compare => Err(Failure::new("that needs ALTER on the cluster")),
+                Some(password) => match comparer.is_stored(name, mechanism, password).await {
+                    Err(failure) if failure != PASSWORDS.unsupported() => {
+                        return Err(failure).context(format!("cannot compare the password of {name}"));
+                    }
+                    Err(_) if assumes_different => Ok(false),
+                    Err(failure) => Err(Failure::new(format!("{failure}; --allow-destructive sets it anyway"))),
+                    compared => compared,
+                },
+            };
+            match is_stored {
+                Ok(true) => {}
+                Ok(false) => _ = self.other_passwords.insert((name.clone(), mechanism)),
+                Err(failure) => _ = uncompared.entry(failure.message).or_default().insert(name),
+            }
+        }
+        self.has_uncompared_passwords = !uncompared.is_empty();
+        for (cause, names) in uncompared {
+            let names = some_of(names);
+            self.warnings.push(format!("the password of {names} is neither compared nor changed: {cause}"));
+        }
+        Ok(())
     }
 
     /// Reads everything that a file can describe, without internal topics and replication throttles.

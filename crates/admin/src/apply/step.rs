@@ -8,6 +8,7 @@ use vltava_security::sasl::ScramMechanism;
 
 use super::desired::{DEFAULT_ENTITY, HIDDEN, Place, Resource};
 use crate::events::printable;
+use crate::users::NewPassword;
 
 pub struct Step {
     pub change: Change,
@@ -58,7 +59,7 @@ pub enum Change {
     Partitions { topic: String, from: usize, to: i32 },
     DeleteTopic(String),
     Quota { entity: QuotaEntity, limits: Vec<(String, Option<f64>)> },
-    SetPassword { user: String, mechanism: ScramMechanism, password: String, iterations: u32 },
+    SetPassword { new: NewPassword, is_replaced: bool },
     DeleteCredential { user: String, mechanism: ScramMechanism },
     AddAcl(AclBinding),
     RemoveAcl(AclBinding),
@@ -121,8 +122,10 @@ impl Step {
                 });
                 ("change", format!("quota of {}", Vec::from_iter(parts).join(", ")), Vec::from_iter(limits).join(", "))
             }
-            Change::SetPassword { user, mechanism, .. } => {
-                ("create", format!("user {user}"), format!("{} password", mechanism.name()))
+            Change::SetPassword { new, is_replaced } => {
+                let mechanisms = Vec::from_iter(new.credentials.iter().map(|(mechanism, _)| mechanism.name()));
+                let action = if *is_replaced { "change" } else { "create" };
+                (action, format!("user {}", new.user), format!("{} password", mechanisms.join(" and ")))
             }
             Change::DeleteCredential { user, mechanism } => {
                 ("delete", format!("user {user}"), format!("{} password", mechanism.name()))

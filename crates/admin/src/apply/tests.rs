@@ -74,8 +74,20 @@ fn other_spellings_placeholders_and_throttles_are_no_drift() {
     }
     let secrets = "configs: {brokers: {1: {ssl.key.password: {env: A}}}}\nusers: [{name: bob, password: {env: A}}]";
     let plan = plan(&read(secrets).unwrap(), &cluster(), false);
-    assert_eq!((plan.steps.len(), plan.drift()), (2, 0));
+    assert_eq!((plan.steps.len(), plan.drift()), (1, 0));
     assert!(!outcome(secrets, false).contains("secret"));
+}
+
+#[test]
+fn another_password_is_destructive() {
+    let mut state = cluster();
+    state.other_passwords.insert(("bob".to_owned(), ScramMechanism::Sha512));
+    let plan = plan(&read("users: [{name: bob, password: {env: A}}]").unwrap(), &state, false);
+    assert_eq!(plan.drift(), 1);
+    let expected =
+        "f:1: cannot change user bob: that replaces its SCRAM-SHA-512 password, which needs --allow-destructive";
+    assert_eq!(plan.refusals(false), [expected]);
+    assert!(plan.refusals(true).is_empty());
 }
 
 #[test]

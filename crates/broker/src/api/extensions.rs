@@ -6,6 +6,7 @@ pub(super) mod clients;
 mod events;
 mod history;
 pub(super) mod mirrors;
+pub(super) mod passwords;
 pub(super) mod redrive_checks;
 pub(super) mod reports;
 pub(super) mod tiered_storage;

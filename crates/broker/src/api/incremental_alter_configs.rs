@@ -8,6 +8,7 @@ use vltava_admin_messages::clients::CLIENTS;
 use vltava_admin_messages::events::{self, EVENTS};
 use vltava_admin_messages::history::{self, HISTORY};
 use vltava_admin_messages::mirrors::messages::MIRRORS;
+use vltava_admin_messages::passwords::PASSWORDS;
 use vltava_admin_messages::redrive_checks::REDRIVE_CHECKS;
 use vltava_admin_messages::reports::REPORTS;
 use vltava_admin_messages::tiering::TIERED_STORAGE;
@@ -20,7 +21,9 @@ use vltava_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlter
 use vltava_types::ErrorCode;
 
 use crate::api::configs::config_resources::{ALTER_PERMISSIONS, Alteration, alter, check_distinct};
-use crate::api::extensions::{any_node, balancer, clients, mirrors, redrive_checks, reports, tiered_storage};
+use crate::api::extensions::{
+    any_node, balancer, clients, mirrors, passwords, redrive_checks, reports, tiered_storage,
+};
 use crate::api::request::access::{Access, AccessContext};
 use crate::api::request::audit::changes;
 use crate::api::request::refused::{error_fields, refuse};
@@ -89,6 +92,7 @@ fn extension<'a>(
         _ if REDRIVE_CHECKS.is_addressed(fields) => Box::pin(redrive_checks::handle(context, fields)),
         _ if BALANCER.is_addressed(fields) => Box::pin(balancer::handle(context, fields)),
         _ if CLIENTS.is_addressed(fields) => Box::pin(clients::handle(context, fields)),
+        _ if PASSWORDS.is_addressed(fields) => Box::pin(passwords::handle(context, fields)),
         _ => return None,
     })
 }

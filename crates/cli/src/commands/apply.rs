@@ -37,8 +37,8 @@ pub struct Arguments {
     /// Do not ask before the changes.
     #[arg(short, long)]
     yes: bool,
-    /// Allow steps that delete something, shorten retention, change a cleanup policy, lower a replication factor or lock
-    /// out a client.
+    /// Allow steps that delete something, replace a password, shorten retention, change a cleanup policy, lower a
+    /// replication factor or lock out a client.
     #[arg(long)]
     allow_destructive: bool,
     /// Also delete the topics, users, ACLs, quotas and subjects that the files' sections do not list.
@@ -66,7 +66,8 @@ pub async fn run(arguments: &Arguments, console: &mut Console<'_>) -> anyhow::Re
         None
     };
     let caller = changing::caller(common)?;
-    let state = State::read(&mut admin, registry.as_ref(), &desired, caller.principal).await?;
+    let mut state = State::read(&mut admin, registry.as_ref(), &desired, caller.principal).await?;
+    state.compare_passwords(&mut admin, &desired, arguments.allow_destructive && !arguments.check).await?;
     for warning in &state.warnings {
         console.complain(format_args!("warning: {warning}"))?;
     }
@@ -82,7 +83,8 @@ pub async fn run(arguments: &Arguments, console: &mut Console<'_>) -> anyhow::Re
         console.complain(format_args!("warning: {missing}"))?;
     }
     if plan.drift() == 0 && state.missing_passwords.is_empty() {
-        console.complain("no changes: the cluster matches")?;
+        let matching = if state.has_uncompared_passwords { "the rest" } else { "the cluster" };
+        console.complain(format_args!("no changes: {matching} matches"))?;
     } else if arguments.check && plan.drift() == 0 {
         console.complain("the cluster differs: not every KafkaUser can log in")?;
         return Ok(DRIFT);
@@ -138,10 +140,13 @@ fn read_files(arguments: &Arguments, console: &mut Console<'_>) -> anyhow::Resul
         };
         let text = text_file::normalize_line_endings(&text_file::read(path, MAX_FILE_BYTES)?);
         desired.read(name, &text, &|source, purpose| {
-            if arguments.check && purpose != Purpose::Schema {
+            if arguments.check && purpose == Purpose::Config {
                 return Ok(None);
             }
             let value = read_source(source, purpose, directory.unwrap_or(Path::new("")));
+            if arguments.check && purpose == Purpose::Password {
+                return Ok(value.ok());
+            }
             value.map(Some).map_err(|error| format!("{error:#}"))
         })?;
     }

@@ -4,10 +4,10 @@ use anyhow::ensure;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use vltava_admin::forecast::Change;
+use vltava_admin::users::{self, Comparer, NewPassword};
 use vltava_client::Admin;
-use vltava_client::admin::{ScramChange, ScramIterations};
-use vltava_security::sasl::{ScramMechanism, scram};
-use vltava_types::ErrorCode;
+use vltava_client::admin::ScramChange;
+use vltava_security::sasl::{ClientConfig, Mechanism, ScramMechanism, scram};
 
 use super::report::Report;
 use super::{Changing, Listing, Outcome};
@@ -19,10 +19,11 @@ use crate::password;
 pub enum Command {
     /// List users with their mechanisms.
     List(Listing),
-    /// Create a user, or change its password. Prompts on a terminal, and otherwise reads standard input.
-    #[command(visible_alias = "create")]
+    /// Create a user. Prompts for the password on a terminal, and otherwise reads standard input.
+    Create(Set),
+    /// Replace a user's password, or create the user. Open connections continue.
     Set(Set),
-    /// Delete a user's credentials. Its ACLs, quotas and open connections remain.
+    /// Delete a user's credentials, which closes its connections. Its ACLs and quotas remain.
     Delete(User),
 }
 
@@ -51,6 +52,7 @@ pub struct Set {
 pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
     match command {
         Command::List(common) => list(&common, console).await,
+        Command::Create(arguments) => create(&arguments, console).await,
         Command::Set(arguments) => set(&arguments, console).await,
         Command::Delete(user) => delete(&user, console).await,
     }
@@ -67,41 +69,61 @@ async fn list(common: &Listing, console: &mut Console<'_>) -> Outcome {
     common.show(&report, console)
 }
 
-async fn set(arguments: &Set, console: &mut Console<'_>) -> Outcome {
-    let Set { password_file, iterations, user } = arguments;
-    let password = match user.common.dry_run {
-        true => String::new(),
-        false => password::read(password_file.as_deref(), console).await?,
-    };
+async fn create(arguments: &Set, console: &mut Console<'_>) -> Outcome {
+    let user = &arguments.user;
+    let password = arguments.password(console).await?;
     let mut admin = user.common.admin(console).await?;
-    let mechanisms = Vec::from_iter(ScramMechanism::ALL.into_iter().filter(|mechanism| user.selects(*mechanism)));
-    let changes = mechanisms.iter().map(|&mechanism| Change::SetPassword { user: user.name.clone(), mechanism });
-    if !user.common.announce(&Vec::from_iter(changes), &mut admin, console).await? {
-        return Ok(());
+    let stored = users::stored(&mut admin, &user.name).await?;
+    // A script may run again with the same password. A dry run has none.
+    let mut comparer = Comparer::new(&admin);
+    for &mechanism in stored.keys() {
+        let is_same = !user.common.dry_run && comparer.is_stored(&user.name, mechanism, &password).await == Ok(true);
+        ensure!(is_same, "user {0} already exists; to replace its password, run `vltava users set {0}`", user.name);
     }
-    let mut report = Report::new(&["user", "mechanism", "result"]);
-    let mut failures = Failures::to("set");
-    for mechanism in mechanisms {
-        let change = ScramChange::Set { mechanism, password: &password, iterations: *iterations };
-        let outcome = admin.alter_scram_credentials(&user.name, &[change]).await;
-        if failures.check(user.credential(mechanism), outcome).is_some() {
-            report.push(vec![json!(user.name), json!(mechanism.name()), json!("set")]);
+    let missing = user.mechanisms().filter(|mechanism| !stored.contains_key(mechanism));
+    store(arguments, password, missing.collect(), &mut admin, console).await
+}
+
+async fn set(arguments: &Set, console: &mut Console<'_>) -> Outcome {
+    let user = &arguments.user;
+    let password = arguments.password(console).await?;
+    let mut admin = user.common.admin(console).await?;
+    store(arguments, password, user.mechanisms().collect(), &mut admin, console).await?;
+    if user.mechanism.is_some() {
+        // Only for the warning, so a failure does not fail the command.
+        let stored = users::stored(&mut admin, &user.name).await.unwrap_or_default();
+        for other in stored.into_keys().filter(|mechanism| !user.selects(*mechanism)) {
+            console.complain(format_args!("warning: {} is unchanged", user.credential(other)))?;
         }
     }
-    if !failures.is_empty() {
-        return user.common.show_partial(&report, failures, console);
+    Ok(())
+}
+
+async fn store(
+    arguments: &Set,
+    password: String,
+    mechanisms: Vec<ScramMechanism>,
+    admin: &mut Admin,
+    console: &mut Console<'_>,
+) -> Outcome {
+    let user = &arguments.user;
+    let changes = mechanisms.iter().map(|&mechanism| Change::SetPassword { user: user.name.clone(), mechanism });
+    if !user.common.announce(&Vec::from_iter(changes), admin, console).await? {
+        return Ok(());
     }
-    // Only for the warning, so a failure does not fail the command.
-    let stored = user.credentials(&mut admin).await.unwrap_or_default();
-    for other in stored.into_keys().filter(|mechanism| !user.selects(*mechanism)) {
-        console.complain(format_args!("warning: the {} password of {} is unchanged", other.name(), user.name))?;
+    let credentials = mechanisms.iter().map(|&mechanism| (mechanism, arguments.iterations)).collect();
+    NewPassword { user: user.name.clone(), password, credentials }.set(admin).await?;
+    let mut report = Report::new(&["user", "mechanism", "result"]);
+    for mechanism in user.mechanisms() {
+        let result = if mechanisms.contains(&mechanism) { "set" } else { "unchanged" };
+        report.push(vec![json!(user.name), json!(mechanism.name()), json!(result)]);
     }
     user.common.show(&report, console)
 }
 
 async fn delete(user: &User, console: &mut Console<'_>) -> Outcome {
     let mut admin = user.common.admin(console).await?;
-    let mut stored = user.credentials(&mut admin).await?;
+    let mut stored = users::stored(&mut admin, &user.name).await?;
     stored.retain(|mechanism, _| user.selects(*mechanism));
     ensure!(
         !stored.is_empty(),
@@ -115,7 +137,11 @@ async fn delete(user: &User, console: &mut Console<'_>) -> Outcome {
     }
     let mut report = Report::new(&["user", "mechanism", "result"]);
     let mut failures = Failures::to("delete");
-    for mechanism in stored.into_keys() {
+    // A user who deletes itself loses its connection with the credential of its own login, so that goes last.
+    let own = user.common.target(&[])?.security().sasl().map(ClientConfig::mechanism);
+    let mut mechanisms = Vec::from_iter(stored.into_keys());
+    mechanisms.sort_by_key(|mechanism| own == Some(Mechanism::Scram(*mechanism)));
+    for mechanism in mechanisms {
         let outcome = admin.alter_scram_credentials(&user.name, &[ScramChange::Delete(mechanism)]).await;
         if failures.check(user.credential(mechanism), outcome).is_some() {
             report.push(vec![json!(user.name), json!(mechanism.name()), json!("deleted")]);
@@ -133,12 +159,18 @@ impl User {
         self.mechanism.is_none_or(|selected| selected == mechanism)
     }
 
-    async fn credentials(&self, admin: &mut Admin) -> anyhow::Result<ScramIterations> {
-        let users = admin.describe_scram_credentials(std::slice::from_ref(&self.name)).await;
-        match users.map_err(cannot(format!("look up {}", self.name)))?.remove(&self.name) {
-            Some(Err(error)) if error.code == ErrorCode::ResourceNotFound => Ok(ScramIterations::new()),
-            found => Ok(found.transpose()?.unwrap_or_default()),
+    fn mechanisms(&self) -> impl Iterator<Item = ScramMechanism> {
+        ScramMechanism::ALL.into_iter().filter(|mechanism| self.selects(*mechanism))
+    }
+}
+
+impl Set {
+    /// A dry run reads none.
+    async fn password(&self, console: &mut Console<'_>) -> anyhow::Result<String> {
+        if self.user.common.dry_run {
+            return Ok(String::new());
         }
+        password::read(self.password_file.as_deref(), console).await
     }
 }
 

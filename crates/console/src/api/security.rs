@@ -1,13 +1,17 @@
 //! SCRAM users, ACLs and client quotas.
 
+use std::collections::BTreeSet;
+
 use axum::Json;
+use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use vltava_acl::{AclBinding, AclFilter, Operation, PatternType, Permission, ResourceType};
 use vltava_admin::forecast::Change;
+use vltava_admin::users::{self, NewPassword};
 use vltava_client::ClientError;
 use vltava_client::admin::ScramChange;
-use vltava_security::sasl::{ScramMechanism, scram};
+use vltava_security::sasl::ScramMechanism;
 
 use super::{Reply, done, forecast};
 use crate::Error;
@@ -40,6 +44,9 @@ pub struct Credential {
     /// Null deletes the credential.
     #[serde(deserialize_with = "Option::deserialize")]
     password: Option<String>,
+    /// The page has asked whether to replace the password of an existing user.
+    #[serde(default)]
+    replace: bool,
 }
 
 /// One row for each credential.
@@ -53,13 +60,21 @@ pub async fn users(User { cluster, .. }: User) -> Reply {
     Ok(Json(json!({ "users": users })))
 }
 
+/// A new password also replaces that of the user's other mechanism. Status 409 means that the user exists.
 pub async fn change_user(User { cluster, .. }: User, Json(credential): Json<Credential>) -> Reply {
     let mechanism = named(&ScramMechanism::ALL, ScramMechanism::name, &credential.mechanism)?;
-    let change = match &credential.password {
-        Some(password) => ScramChange::Set { mechanism, password, iterations: scram::DEFAULT_ITERATIONS },
-        None => ScramChange::Delete(mechanism),
+    let name = &credential.name;
+    let mut admin = cluster.admin().await?;
+    let Some(password) = &credential.password else {
+        admin.alter_scram_credentials(name, &[ScramChange::Delete(mechanism)]).await?;
+        return done();
     };
-    cluster.admin().await?.alter_scram_credentials(&credential.name, &[change]).await?;
+    let stored = users::stored(&mut admin, name).await?;
+    if !stored.is_empty() && !credential.replace {
+        return Err(Error::new(StatusCode::CONFLICT, format!("user {name} already exists")));
+    }
+    let mechanisms = BTreeSet::from_iter(stored.keys().copied().chain([mechanism]));
+    NewPassword::new(name, password, mechanisms, &stored).set(&mut admin).await?;
     done()
 }
 

@@ -9,6 +9,7 @@ use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
 
 use ring::{digest, hmac, pbkdf2};
+use subtle::ConstantTimeEq as _;
 use vltava_host::random;
 
 pub use initial_users::{INITIAL_USERS, InitialUser, InitialUserError};
@@ -147,6 +148,18 @@ impl ScramCredential {
             server_key: mechanism.hmac(salted_password, b"Server Key"),
             iterations,
         }
+    }
+
+    /// Equal for equal credentials. It reveals no key, so it does not help to log in.
+    #[must_use]
+    pub fn fingerprint(&self) -> Vec<u8> {
+        ScramMechanism::Sha256.hmac(&self.stored_key, b"Fingerprint")
+    }
+
+    /// Compares in constant time.
+    #[must_use]
+    pub fn has_fingerprint(&self, fingerprint: &[u8]) -> bool {
+        self.fingerprint().ct_eq(fingerprint).into()
     }
 }
 

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_acl::{AclBinding, Permission};
-use vltava_security::sasl::{ScramMechanism, scram};
+use vltava_security::sasl::ScramMechanism;
 
 use crate::acl_names;
 use crate::apply::desired::{Desired, login_names, quota_entity};
 use crate::apply::state::State;
 use crate::apply::step::{Change, Stage, Step};
+use crate::users::NewPassword;
 
 pub fn quotas(desired: &Desired, state: &State, prune: bool) -> Vec<Step> {
     let mut managed = BTreeMap::new();
@@ -52,20 +53,17 @@ pub fn users(desired: &Desired, state: &State, prune: bool) -> Vec<Step> {
             None => stored.keys().copied().collect(),
         };
         for &mechanism in &wanted {
-            let iterations = stored.get(&mechanism).map(|iterations| iterations.unsigned_abs());
-            if user.password.is_none() && iterations.is_some() {
+            let is_replaced = stored.contains_key(&mechanism);
+            if is_replaced && !state.other_passwords.contains(&(name.clone(), mechanism)) {
                 continue;
             }
-            let change = Change::SetPassword {
-                user: name.clone(),
-                mechanism,
-                password: user.password.clone().unwrap_or_default(),
-                iterations: iterations.unwrap_or(scram::DEFAULT_ITERATIONS),
-            };
+            let new = NewPassword::new(name, user.password.as_deref().unwrap_or_default(), [mechanism], stored);
+            let change = Change::SetPassword { new, is_replaced };
+            let danger = is_replaced.then(|| format!("replaces its {} password", mechanism.name()));
             let advice = "it has no password yet; give it as {file: PATH} or {env: NAME}";
             let obstacle = user.password.is_none().then(|| advice.to_owned());
             let stage = if is_caller { Stage::OwnPassword } else { Stage::Users };
-            steps.push(Step { obstacle, is_refresh: iterations.is_some(), ..Step::new(stage, place, change) });
+            steps.push(Step { obstacle, danger, ..Step::new(stage, place, change) });
         }
         for &mechanism in stored.keys().filter(|mechanism| !wanted.contains(*mechanism)) {
             let change = Change::DeleteCredential { user: name.clone(), mechanism };
