@@ -4,6 +4,7 @@ import base64
 import os
 import ssl
 import struct
+import subprocess
 from collections.abc import Callable
 from contextlib import closing
 
@@ -13,7 +14,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness import certificates, history, peers, secure, wire
 from harness.peers import Wiretap, message
-from harness.processes import Broker, free_ports, running, wait_for
+from harness.processes import Broker, binary, free_ports, running, wait_for
 from harness.secure import Access, SecureCluster
 from harness.startup import command
 
@@ -215,6 +216,9 @@ def test_a_registered_broker_without_credentials_gets_no_records(tmp_path, nodes
     command(leader, "features", "downgrade", "security.version=1", *login)
     wait_for("the records", lambda: has_records(stranger), 60)
     assert "broker 2 gets records only until security.version is 2" in leader.log_text()
+    doctor = [binary(), "doctor", "--bootstrap-server", leader.address, *login, "--output", "json", "--timeout", "6"]
+    wait_for("the doctor's finding", lambda: b"serves records to broker 2, which fails the authentication"
+             in subprocess.run(doctor, capture_output=True, check=False, timeout=120).stdout, 120)
 
 
 def test_no_listener_serves_records_to_an_anonymous_peer(tmp_path):
