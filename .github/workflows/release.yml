@@ -1,4 +1,4 @@
-# A tag such as v0.1.6 drafts a release with the artifacts of `cargo xtask release` for x86-64 and Arm Linux and for macOS,
+# A tag such as v0.1.7 drafts a release with the artifacts of `cargo xtask release` for x86-64 and Arm Linux and for macOS,
 # once CI and the long suites have passed on its commit. If the repository variable PUBLISH is `true`, it also publishes the
 # packages and the images. PyPI and npm must trust this workflow and its environment `release`, whose required
 # reviewers approve the publication. A maintainer publishes the first version on npm: see CONTRIBUTING.md.
