@@ -453,3 +453,10 @@ def test_a_silent_broker_delays_a_change_but_does_not_block_it(make_cluster):
     finally:
         silent.resume()
     assert "topic orders will lose" in said and said.endswith("set retention.ms of orders\n")
+
+
+def test_a_near_miss_of_a_protective_broker_config_is_refused(shell):
+    for flags in ("", "--allow-destructive"):
+        refused = shell.run(f"configs set broker default log.retention.hour=-1 {flags}", 1)
+        assert "did you mean log.retention.hours?" in refused.stderr
+    assert "log.retention.hour" not in shell.run("configs describe broker default").stdout

@@ -17,6 +17,8 @@ pub mod balancer;
 #[cfg(feature = "tools")]
 pub mod clients;
 #[cfg(feature = "tools")]
+pub mod config_names;
+#[cfg(feature = "tools")]
 pub mod dry_run;
 #[cfg(feature = "tools")]
 pub mod elections;

@@ -8,7 +8,6 @@
 mod fallbacks;
 mod legacy;
 mod listeners;
-mod near_miss;
 mod protection;
 mod quorum;
 mod read;

@@ -1,14 +1,14 @@
 //! The security settings of each listener, and which listeners carry the traffic between nodes.
 
-use vltava_metadata::configs::ConfigDef;
+use vltava_metadata::configs::{ConfigDef, near_miss};
 
 use crate::listeners::{
     NODE_LISTENER_NAMES, controller_listener_names, parse_listeners, protocol_of, security_protocols, upper_case_list,
 };
 use crate::reader::Reader;
-use crate::{BrokerConfig, HostPort, SecurityProtocol, near_miss};
+use crate::{BrokerConfig, HostPort, SecurityProtocol};
 
-pub(super) const LISTENER_PREFIX: &str = "listener.name.";
+const LISTENER_PREFIX: &str = "listener.name.";
 
 const CONSOLE_HTTPS_LISTENER: &str = "vltava.console.https.listener";
 

@@ -6,7 +6,7 @@
 use vltava_metadata::configs::{self, ConfigDef, InvalidOverride};
 
 use crate::reader::Reader;
-use crate::{legacy, near_miss, security};
+use crate::{legacy, security};
 
 pub(super) fn check(reader: &mut Reader) {
     for (name, value) in &reader.properties.clone() {
@@ -28,7 +28,6 @@ pub(super) fn check(reader: &mut Reader) {
             Some(_) => {
                 reader.warning(format!("{name} is a setting of Kafka's that is not honoured yet: it has no effect"))
             }
-            None if legacy::is_removed(name) => {}
             None if name.starts_with("vltava.") => {
                 reader.problem(format!("{name} is not a Vltava setting{}", suggestion(name)))
             }
@@ -47,15 +46,14 @@ pub(super) fn check(reader: &mut Reader) {
     }
 }
 
+/// A near miss does no harm if the setting that it stands for has the same value.
 fn report_unknown(reader: &mut Reader, name: &str) {
-    let shown = name.escape_default();
-    match near_miss::of_unknown_name(name, &reader.properties) {
-        Some(meant) => reader.problem(format!(
-            "{shown} is not a broker setting; did you mean {}? That protects data or access, so correct the name or \
-             remove it",
-            meant.escape_default()
-        )),
-        None => reader.warning(format!("{shown} is not a broker setting and is ignored{}", suggestion(name))),
+    let value = |name: &str| reader.properties.get(name).map(|value| value.trim());
+    let missed = configs::near_miss::of_name(name).filter(|meant| value(meant) != value(name));
+    if let Some(meant) = missed {
+        reader.problem(configs::near_miss::refusal(name, &meant));
+    } else if !legacy::is_removed(name) {
+        reader.warning(format!("{} is not a broker setting and is ignored{}", name.escape_default(), suggestion(name)));
     }
 }
 

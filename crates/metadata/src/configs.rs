@@ -15,6 +15,7 @@ mod define;
 mod describe;
 mod group;
 pub(crate) mod ignored;
+pub mod near_miss;
 pub(crate) mod operation;
 mod resolve;
 mod share_group;

@@ -143,6 +143,7 @@ fn no_flag_allows_some_steps() {
         ("topics: [{name: __consumer_offsets}]", "internal topic"),
         ("users: [{name: new, password: <hidden>}]", "no password yet"),
         ("configs: {cluster: {ssl.key.password: <hidden>}}", "not set yet"),
+        ("configs: {cluster: {log.retention.hour: -1}}", "did you mean log.retention.hours?"),
         ("users: [{name: me, password: {env: A}, mechanisms: scram-sha-256}]", "no longer log in"),
         ("acls: [{principal: me, operations: read, topic: a}]", "no longer change ACLs"),
         ("acls: [{principal: '*', permission: deny, operations: alter, cluster: true}]", "no longer change ACLs"),

@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::{Value, json};
+use vltava_admin::config_names;
 use vltava_admin::forecast::Change;
 use vltava_admin::units::config_text;
 use vltava_client::admin::{ConfigChange, ConfigResourceType};
@@ -129,6 +130,9 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
         Command::Set { common, entity, configs } => {
             let set = |(name, value)| ConfigChange { name, value: Some(value) };
             let changes: Vec<ConfigChange> = configs.into_iter().map(set).collect();
+            if let Some(refusal) = config_names::refusal(entity.resource_type(), &changes) {
+                anyhow::bail!(refusal);
+            }
             let mut admin = common.admin(console).await?;
             if !common.announce(&[entity.change(&changes)], &mut admin, console).await? {
                 return Ok(());

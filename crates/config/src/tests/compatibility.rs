@@ -72,6 +72,11 @@ fn an_unknown_vltava_name_is_an_error() {
 fn a_near_miss_of_a_protective_setting_is_an_error() {
     for (slip, meant) in [
         ("log.retention.hour", "log.retention.hours"),
+        ("log.retention.days", "log.retention.hours"),
+        ("retention.ms", "log.retention.ms"),
+        ("authorizer.class", "authorizer.class.name"),
+        ("controller.quorum.voter", "controller.quorum.voters"),
+        ("zookeeper.conect", "zookeeper.connect"),
         ("LOG_RETENTION_HOURS", "log.retention.hours"),
         ("log.cleaner.policy", "log.cleanup.policy"),
         ("min.in.sync.replica", "min.insync.replicas"),
@@ -91,7 +96,7 @@ fn a_near_miss_of_a_protective_setting_is_an_error() {
 
 #[test]
 fn the_settings_of_other_releases_vendors_and_nodes_are_no_near_misses() {
-    let names = "log.retention.size log.flush.interval log.cleanup.interval.mins retention.ms cleanup.policy \
+    let names = "log.retention.size log.flush.interval log.cleanup.interval.mins segment.bytes zookeeper.set.acl \
         replication.factor logs.dir log4j.dir tls.client.auth tls.truststore.file security.protocol sasl.mechanism \
         broker.port broker.list broker.users ssl.client.authentication ssl.keystore.filename ssl.truststore.filename \
         confluent.topic.replication.factor strimzi.authorization.delegate.to.kafka.acl opa.authorizer.url \

@@ -7,6 +7,7 @@ use axum::extract::Query;
 use serde::Deserialize;
 use serde_json::json;
 use vltava_acl::Operation;
+use vltava_admin::config_names;
 use vltava_admin::forecast::Change;
 use vltava_admin::offers::can_set_broker_config;
 use vltava_admin::units::{config_text, config_value};
@@ -98,6 +99,9 @@ async fn alter(
     change: ConfigChange,
     allow_destructive: bool,
 ) -> Reply {
+    if let Some(refusal) = config_names::refusal(kind, std::slice::from_ref(&change)) {
+        return Err(Error::invalid(refusal));
+    }
     let mut admin = user.cluster.admin().await?;
     if !allow_destructive {
         let wanted = Change::Configs { kind, name: name.to_owned(), changes: vec![change.clone()] };

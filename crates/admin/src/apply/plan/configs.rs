@@ -2,20 +2,26 @@
 
 use std::collections::BTreeSet;
 
+use vltava_client::admin::ConfigResourceType;
 use vltava_metadata::configs::{ConfigDef, broker_config, group_config, split_list, topic_config};
 
 use crate::apply::desired::{HIDDEN, Resource, Settings};
 use crate::apply::state::{Configs, is_transient};
 use crate::apply::step::{Alteration, Change, Stage, Step};
+use crate::config_names;
 use crate::forecast::removal;
 
 pub fn step(resource: &Resource, settings: &Settings, current: &Configs, is_cluster_unused: bool) -> Option<Step> {
-    let (alterations, obstacle) = (alterations(resource, settings, current), missing_secret(settings, current));
+    let alterations = alterations(resource, settings, current);
     if alterations.is_empty() {
         return None;
     }
     let is_topic = matches!(resource, Resource::Topic(_));
     let changes = Vec::from_iter(alterations.iter().map(Alteration::change));
+    let mut obstacle = missing_secret(settings, current);
+    if matches!(resource, Resource::Cluster | Resource::Broker(_)) {
+        obstacle = obstacle.or_else(|| config_names::refusal(ConfigResourceType::Broker, &changes));
+    }
     let lost = current.levels.shortening(resource.source(), &changes).filter(|_| is_topic || !is_cluster_unused);
     let danger = lost.or_else(|| removal(resource.source(), &changes));
     let is_hidden =

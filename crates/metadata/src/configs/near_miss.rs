@@ -1,13 +1,12 @@
 //! Recognizes misspelt names of the settings that protect data or access. Ignoring one would leave the default in effect.
 
-use std::collections::BTreeMap;
-
-use vltava_metadata::configs::broker_config;
 use vltava_types::spelling::distance;
 
-use crate::security::LISTENER_PREFIX;
+use super::broker_config;
 
-const PROTECTIVE: [&str; 46] = [
+const LISTENER_PREFIX: &str = "listener.name.";
+
+const PROTECTIVE: &[&str] = &[
     // How long records and offsets are kept.
     "delete.topic.enable",
     "log.cleaner.delete.retention.ms",
@@ -20,6 +19,8 @@ const PROTECTIVE: [&str; 46] = [
     "offsets.retention.minutes",
     // Where they are stored, and how many copies they have.
     "broker.rack",
+    "controller.quorum.bootstrap.servers",
+    "controller.quorum.voters",
     "default.replication.factor",
     "log.dirs",
     "log.flush.interval.messages",
@@ -32,6 +33,7 @@ const PROTECTIVE: [&str; 46] = [
     "unclean.leader.election.enable",
     "vltava.backup.enable",
     "vltava.durability",
+    "zookeeper.connect",
     // Who may connect.
     "connections.max.reauth.ms",
     "inter.broker.listener.name",
@@ -60,25 +62,52 @@ const PROTECTIVE: [&str; 46] = [
     "vltava.console.read.only",
 ];
 
+/// Mistakes that are more than two edits away: another unit, a missing word, or a topic's name for the setting.
+const MISTAKES: [(&str, &str); 10] = [
+    ("authorizer.class", "authorizer.class.name"),
+    ("cleanup.policy", "log.cleanup.policy"),
+    ("log.retention", "log.retention.ms"),
+    ("log.retention.days", "log.retention.hours"),
+    ("log.retention.seconds", "log.retention.ms"),
+    ("offsets.retention.days", "offsets.retention.minutes"),
+    ("offsets.retention.hours", "offsets.retention.minutes"),
+    ("offsets.retention.ms", "offsets.retention.minutes"),
+    ("retention.hours", "log.retention.hours"),
+    ("retention.ms", "log.retention.ms"),
+];
+
 /// Names that are near a protective setting, but belong to something else: the directory of Kafka's own log, and a
 /// variable of Bitnami's older images.
 const FOREIGN: [&str; 2] = ["logs.dir", "tls.client.auth"];
 
-/// The protective setting that an unknown name stands for. `None` also if that setting has the same value anyway.
-pub(super) fn of_unknown_name(name: &str, properties: &BTreeMap<String, String>) -> Option<String> {
-    if FOREIGN.contains(&name) {
+/// The protective setting that a name stands for, if the name is no broker setting itself.
+#[must_use]
+pub fn of_name(name: &str) -> Option<String> {
+    if broker_config(name).is_some() || PROTECTIVE.contains(&name) || FOREIGN.contains(&name) {
         return None;
     }
     let fold = |name: &str| name.to_ascii_lowercase().replace(['_', '-'], ".");
     let folded = fold(name);
+    if let Some((_, meant)) = MISTAKES.iter().find(|(mistake, _)| *mistake == folded) {
+        return Some((*meant).to_owned());
+    }
     let candidates = candidates(name).into_iter().filter_map(|meant| Some((distance(&folded, &fold(&meant))?, meant)));
-    let (_, meant) = candidates.min()?;
-    let value = |name: &str| properties.get(name).map(|value| value.trim());
-    (value(&meant) != value(name)).then_some(meant)
+    candidates.min().map(|(_, meant)| meant)
+}
+
+/// Why a name that is a near miss of `meant` is refused.
+#[must_use]
+pub fn refusal(name: &str, meant: &str) -> String {
+    format!(
+        "{} is not a broker setting; did you mean {}? That protects data or access, so correct the name or remove it",
+        name.escape_default(),
+        meant.escape_default()
+    )
 }
 
 /// Whether `setting` is protective, and its prefix names `listener` but for one edit. Numbered listeners are that near.
-pub(super) fn is_for_listener(setting: &str, written: &str, listener: &str) -> bool {
+#[must_use]
+pub fn is_for_listener(setting: &str, written: &str, listener: &str) -> bool {
     let is_numbered = written.contains(|character: char| character.is_ascii_digit());
     let edits = distance(&written.to_ascii_uppercase(), listener);
     PROTECTIVE.contains(&setting) && !is_numbered && edits == Some(1)
@@ -86,7 +115,7 @@ pub(super) fn is_for_listener(setting: &str, written: &str, listener: &str) -> b
 
 /// The protective settings, also under the listener and the SASL mechanism that `name` would have as its prefix.
 fn candidates(name: &str) -> Vec<String> {
-    let mut candidates = Vec::from(PROTECTIVE.map(str::to_owned));
+    let mut candidates = Vec::from_iter(PROTECTIVE.iter().map(|name| (*name).to_owned()));
     let mut prefix = LISTENER_PREFIX.to_owned();
     for part in name.split('.').skip(2).take(2) {
         prefix = format!("{prefix}{part}.");
@@ -102,7 +131,7 @@ mod tests {
 
     #[test]
     fn every_protective_setting_exists() {
-        for name in PROTECTIVE {
+        for name in PROTECTIVE.iter().filter(|name| **name != "zookeeper.connect") {
             assert!(broker_config(name).is_some(), "{name}");
         }
     }
