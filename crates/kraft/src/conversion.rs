@@ -86,7 +86,7 @@ impl KafkaMetadata {
         let image = &mut converted.image;
         image.replay_all(&controller.form_cluster(image, &options.cluster_id));
         // An operator may have set Kafka's value.
-        image.replay(&MetadataRecord::MinInsyncOrigin(MinInsyncOrigin::Unknown));
+        image.replay(&MetadataRecord::MinInsyncOrigin(MinInsyncOrigin::Import));
         (image.offset, image.term) = (MetadataOffset(self.end.offset), self.end.epoch.into());
         self.brokers.values().for_each(|broker| image.replay(&MetadataRecord::RegisterBroker(broker.clone())));
         let (broker_id, broker_epoch) = (BrokerId::NONE, BrokerEpoch::NONE);

@@ -232,7 +232,7 @@ wire_struct! {
         fork_points,
     } unless default { outage since 2, redundant since 3 }
 }
-wire_enum! { MinInsyncOrigin { 0 => Unknown {}, 1 => Files {}, 2 => Operator {} } }
+wire_enum! { MinInsyncOrigin { 0 => Unknown {}, 1 => Files {}, 2 => Operator {}, 3 => Import {} } }
 wire_struct! { OutageState { lost, abandoned_epoch, is_loss_accepted, later_logs } }
 wire_enum! {
     ConfigResource {

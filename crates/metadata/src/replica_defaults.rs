@@ -12,13 +12,15 @@ pub const FULL_REPLICATION_FACTOR: i16 = 3;
 /// Who decides the cluster's `min.insync.replicas`. It is recorded from `controller.version` 6 on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MinInsyncOrigin {
-    /// An earlier release or an import has stored the value.
+    /// An earlier release has stored the value.
     #[default]
     Unknown,
     /// The properties files. While they set none, the cluster stores none.
     Files,
     /// An operator has set it as a dynamic config.
     Operator,
+    /// An import has taken the value from Kafka.
+    Import,
 }
 
 /// The replication factor of a new topic on this many brokers.

@@ -50,11 +50,12 @@ pub(super) fn follow_files(draft: &mut Draft<'_>) {
                 store(draft, value);
             }
         }
-        MinInsyncOrigin::Unknown => {
-            // A value that differs from the files may be an operator's, so it stays.
+        origin @ (MinInsyncOrigin::Unknown | MinInsyncOrigin::Import) => {
+            // Earlier releases stored 1 unasked. Any other value that differs from the files may be an operator's, and stays.
             let of_files = agreed.unwrap_or(1);
-            let is_of_files = stored.is_none_or(|stored| stored == of_files);
-            if stored.is_none() {
+            let is_unasked = origin == MinInsyncOrigin::Unknown && stored == Some(1);
+            let is_of_files = is_unasked || stored.is_none_or(|stored| stored == of_files);
+            if is_of_files && stored != Some(of_files) {
                 store(draft, of_files);
             }
             let origin = if is_of_files { MinInsyncOrigin::Files } else { MinInsyncOrigin::Operator };

@@ -214,12 +214,15 @@ fn an_earlier_releases_minimum_stays_until_the_files_are_raised() {
     run(&mut world, raise);
     assert_eq!(stored(&world), Some("2"));
 
-    // An operator may have lowered this one.
-    let mut world = upgraded();
-    run(&mut world, raise);
-    set_level(&mut world, 6);
-    run(&mut world, raise);
-    assert_eq!(stored(&world), Some("1"));
+    // The files were raised before the upgrade was finalized. Kafka's value may be an operator's.
+    for (origin, expected) in [(MinInsyncOrigin::Unknown, "2"), (MinInsyncOrigin::Import, "1")] {
+        let mut world = upgraded();
+        world.commit(&[MetadataRecord::MinInsyncOrigin(origin)]);
+        run(&mut world, raise);
+        set_level(&mut world, 6);
+        run(&mut world, raise);
+        assert_eq!(stored(&world), Some(expected));
+    }
 }
 
 #[test]
