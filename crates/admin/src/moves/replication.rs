@@ -72,6 +72,18 @@ impl Replication {
         Ok(moves)
     }
 
+    /// Assigns a partition to the replicas that it has. That ends the growth of a topic without a chosen factor.
+    pub async fn keep(&self, topic: &str, admin: &mut Admin) -> anyhow::Result<()> {
+        let partition = (topic.to_owned(), 0);
+        let Some(hosted) = self.assignment.hosted.get(&partition) else { return Ok(()) };
+        let moves = BTreeMap::from([(partition, Some(hosted.destination()))]);
+        let outcomes = admin.alter_reassignments(&moves, true).await.map_err(cannot("assign the replicas"))?;
+        for (_, outcome) in outcomes {
+            outcome.map_err(|error| anyhow::anyhow!("cannot assign the replicas: {error}"))?;
+        }
+        Ok(())
+    }
+
     fn best_addition(&self, replicas: &[i32]) -> Option<i32> {
         let live = self.assignment.brokers.iter().filter(|broker| !broker.is_fenced).map(|broker| broker.broker_id);
         live.filter(|id| !replicas.contains(id)).min_by_key(|id| (self.in_rack_of(*id, replicas), self.load.get(id)))

@@ -14,6 +14,9 @@ use super::report::{Format, yaml_value};
 use super::{Common, Outcome};
 use crate::console::Console;
 
+/// A topic without a chosen replication factor grows to this one.
+const FULL_REPLICATION_FACTOR: usize = 3;
+
 /// Words that a YAML reader may take for something other than text.
 const KEYWORDS: [&str; 9] = ["null", "true", "false", "yes", "no", "on", "off", "y", "n"];
 
@@ -51,9 +54,14 @@ fn document(state: &State) -> Result<String, fmt::Error> {
 
 fn topics(state: &State) -> Result<String, fmt::Error> {
     let mut text = String::new();
+    let brokers = state.configs.keys().filter(|resource| matches!(resource, Resource::Broker(_))).count();
+    // Such a topic may grow when brokers join, and the file would then lower its replication factor.
+    let may_grow = |factor: usize| factor < FULL_REPLICATION_FACTOR && factor >= brokers;
     for (name, replicas) in &state.topics {
         writeln!(text, "  - name: {}\n    partitions: {}", scalar(name), replicas.len())?;
-        if let [factor] = Vec::from_iter(BTreeSet::from_iter(replicas))[..] {
+        if let [factor] = Vec::from_iter(BTreeSet::from_iter(replicas))[..]
+            && !may_grow(*factor)
+        {
             writeln!(text, "    replicationFactor: {factor}")?;
         }
         if let Some(configs) = state.configs.get(&Resource::Topic(name.clone())) {

@@ -41,7 +41,7 @@ pub struct Arguments {
     list_points: bool,
     #[command(flatten)]
     selection: Selection,
-    /// The number of replicas [default: as in the old cluster].
+    /// The number of replicas [default: as in the old cluster, or up to 3 if that had 1 and no default is set].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
     /// A topic config that replaces the saved one, such as retention.ms=-1. May be repeated.

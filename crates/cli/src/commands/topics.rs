@@ -152,6 +152,9 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
                 allow_destructive || planned.iter().all(|one| one.to.len() > one.from.len()),
                 "that deletes replicas of {topic}; to lower its replication factor, add --allow-destructive"
             );
+            if planned.is_empty() {
+                Box::pin(replication.keep(&topic, &mut admin)).await?;
+            }
             Box::pin(moves::resize(planned, &replication.assignment, &mut admin, &common, console)).await?;
             Ok(console.complain(format_args!("{topic} has replication factor {factor} now"))?)
         }

@@ -105,13 +105,17 @@ impl Restorer<'_> {
         options: Options,
     ) -> Result<Plan, Failure> {
         let configs = configs(document, &defaults(self.node, &self.node.image()), options.configs);
+        // The source may have been a single broker, on which nobody chose one replica.
+        let takes_default =
+            document.replication_factor == 1 && self.node.config.topics.default_replication_factor.is_none();
+        let saved_factor = if takes_default { -1 } else { document.replication_factor };
         let request = RestoreTopic {
             topic: CreateTopic {
                 name: document.name.clone(),
                 // The active controller draws it.
                 topic_id: TopicId::ZERO,
                 partition_count: i32::try_from(surveys.len()).unwrap_or(i32::MAX),
-                replication_factor: options.replication_factor.unwrap_or(document.replication_factor),
+                replication_factor: options.replication_factor.unwrap_or(saved_factor),
                 assignments: BTreeMap::new(),
                 configs: configs.clone(),
                 clamp_replication_factor: false,
