@@ -140,13 +140,16 @@ def test_mistakes_change_nothing(setup, tmp_path):
                                                 "advertised.listeners=CLIENT://old.example.com:9092")),
     ("vltava.http.listener=a.example.com:9644", "every host would listen on a.example.com:9644"),
     ("listeners=CLIENT://10.0.0.3:9092,CONTROLLER://:9093,CERTIFICATE://:9094", "every host would listen on 10.0.0.3"),
+    ("listeners=CLIENT://old.example.com:9092,CONTROLLER://:9093,CERTIFICATE://:9094", "would listen on old.example"),
+    ("listeners=CLIENT://:9092,CONTROLLER://:19093,CERTIFICATE://:9094", "the controller listener cannot be on"),
+    ("listeners=CLIENT://:9092,CONTROLLER://localhost:9093,CERTIFICATE://:9094", "controller listener cannot be on"),
 ])
 def test_broken_and_per_host_common_settings_reach_no_host(setup, line, message):
     setup.init(*HOSTS)
     with (setup / "common.properties").open("a") as common:
         common.write(f"{line}\n")
     said = setup.refused("--renew")
-    assert "common.properties" in said and message in said
+    assert "common.properties" in said and said.count(message) == 1
 
 
 def test_common_settings_may_come_from_providers_and_unknown_ones_warn(setup):

@@ -1,14 +1,13 @@
 //! Checks `common.properties` before it reaches the hosts, by the rules with which a node reads its settings.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 
 use vltava_config::{BrokerConfig, ConfigError};
 use vltava_metadata::configs::broker_config;
 use vltava_properties::{PropertiesError, parse};
 
-use super::contents;
-use super::plan::{Cluster, Host};
+use super::contents::{self, CONTROLLER_PORT};
+use super::plan::Cluster;
 
 type Properties = BTreeMap<String, String>;
 
@@ -23,8 +22,12 @@ pub enum Invalid {
     PerHost(String),
     #[error("every host would listen on {0}, which only one of them can; leave the address empty, or use 0.0.0.0")]
     OneAddress(String),
+    #[error(
+        "the other nodes connect to each host's port {CONTROLLER_PORT}, so the controller listener cannot be on {0}"
+    )]
+    UnreachableController(String),
     #[error("a node would refuse these settings:\n{0}")]
-    Refused(#[from] ConfigError),
+    Refused(ConfigError),
 }
 
 /// Returns the warnings that the nodes would log. The hosts' files and variables are not available here.
@@ -36,9 +39,13 @@ pub fn check(cluster: &Cluster, text: &str) -> Result<BTreeSet<String>, Invalid>
         let mut settings = parse(&contents::server(cluster, host, ""))?;
         check_overrides(cluster, &settings, &common)?;
         settings.extend(without_references(&common, &defaults));
-        let read = BrokerConfig::from_properties(&settings, &host.name)?;
+        let read = BrokerConfig::from_properties(&settings, &host.name).map_err(Invalid::Refused)?;
         check_addresses(cluster, &read.config)?;
         warnings.extend(read.warnings);
+        let factor = read.config.topics.default_replication_factor.unwrap_or(1);
+        if usize::from(factor.unsigned_abs()) > cluster.hosts.len() {
+            warnings.insert(format!("default.replication.factor={factor} lets no topic be created on fewer hosts"));
+        }
     }
     Ok(warnings)
 }
@@ -83,11 +90,13 @@ fn check_addresses(cluster: &Cluster, config: &BrokerConfig) -> Result<(), Inval
     bound.extend(config.http.iter().map(|http| http.address.clone()));
     bound.extend(config.console_https_listener());
     for address in bound {
-        let is_named = |host: &Host| host.name.eq_ignore_ascii_case(&address.host);
-        let is_specific = address.host.parse::<IpAddr>().is_ok() || cluster.hosts.iter().any(is_named);
-        if is_specific && !address.is_wildcard() && !address.is_loopback() {
+        if !address.host.is_empty() && !address.is_wildcard() && !address.is_loopback() {
             return Err(Invalid::OneAddress(address.to_string()));
         }
+    }
+    let peer = &config.peer.bind;
+    if peer.is_loopback() || peer.port != CONTROLLER_PORT {
+        return Err(Invalid::UnreachableController(peer.to_string()));
     }
     Ok(())
 }

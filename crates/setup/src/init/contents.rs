@@ -15,7 +15,7 @@ pub const INSTALL_SCRIPT: &str = include_str!("install.sh");
 const INSTALLED: &str = "/etc/vltava";
 
 const LOGIN_PORT: u16 = 9092;
-const CONTROLLER_PORT: u16 = 9093;
+pub const CONTROLLER_PORT: u16 = 9093;
 const CERTIFICATE_PORT: u16 = 9094;
 
 /// The first content of the settings that all hosts share.
