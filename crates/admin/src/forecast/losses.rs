@@ -73,7 +73,7 @@ impl Records {
     pub fn remarks(&self) -> String {
         let mut remarks = String::new();
         if self.is_unread() {
-            let groups = self.unread.iter().map(|(group, count)| format!("{count} by group {group}"));
+            let groups = self.unread.iter().map(|(group, count)| format!("{count} by group {group:.255}"));
             remarks += &format!("; not yet read: {}", some_of(groups));
         }
         if self.unknown_partitions > 0 {

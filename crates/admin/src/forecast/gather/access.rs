@@ -89,13 +89,15 @@ async fn clients(round: &Round<'_>) -> Found<Clients> {
     round.within("the clients", clients::list(&mut admin, None)).await
 }
 
-/// If the brokers' settings are unknown, no principal counts as a super user.
+/// If the brokers' settings are unknown, no principal counts as a super user, and a resource without ACLs counts as open.
+/// Its first ACL then locks out the clients that use it.
 async fn acls(round: &Round<'_>) -> Found<(Authorizer, AclSet)> {
     round.require(Operation::Describe, "the ACLs")?;
-    let (mut admin, mut authorizer) = (round.admin.fork(), Authorizer::default());
+    let mut admin = round.admin.fork();
+    let mut authorizer = Authorizer { allow_everyone_if_no_acl_found: true, ..Authorizer::default() };
     let acls = round.within("the ACLs", admin.describe_acls(&AclFilter::default())).await?;
     if round.rights.allow(Operation::DescribeConfigs) {
-        authorizer = round.within("super.users", crate::authorizer::read(&mut admin, None)).await.unwrap_or_default();
+        authorizer = round.within("super.users", crate::authorizer::read(&mut admin, None)).await.unwrap_or(authorizer);
     }
     Ok((authorizer, acls.into_iter().collect()))
 }
