@@ -50,8 +50,9 @@ def test_a_disk_that_fills_up_loses_no_record(shell, tmp_path, line, code):
 def test_a_closed_pipe_loses_no_record(shell, line, code):
     reader, writer = os.pipe()
     os.close(reader)
-    subprocess.run(shell.command(f"{line} --group closed-{code}"), stdout=writer, check=True, timeout=DEADLINE)
+    done = subprocess.run(shell.command(f"{line} --group closed-{code}"), stdout=writer, check=False, timeout=DEADLINE)
     os.close(writer)
+    assert done.returncode == code
     assert next_value(shell, f"closed-{code}") == VALUES[0]
 
 

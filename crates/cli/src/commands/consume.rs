@@ -107,7 +107,7 @@ pub async fn run(mut arguments: Consume, console: &mut Console<'_>) -> Outcome {
     arguments.topics.retain(|topic| seen.insert(topic.clone()));
     arguments.check()?;
     if let Some(queue) = &arguments.queue {
-        return queue::run(&arguments, queue, console).await;
+        return queue::run(&arguments, queue, console).await.map_err(name_unread_records);
     }
     let mut consumer = consumer(arguments.consumer_settings()?)?;
     let Consume { common, topics, partition, .. } = &arguments;
@@ -123,10 +123,24 @@ pub async fn run(mut arguments: Consume, console: &mut Console<'_>) -> Outcome {
         consumer.assign(ranges.iter().map(|(partition, range)| (partition.clone(), range.start)));
     }
     drop(admin);
-    let outcome = show(&arguments, &mut consumer, ranges, timer, console).await;
+    let mut outcome = show(&arguments, &mut consumer, ranges, timer, console).await;
+    if arguments.group.is_some() {
+        outcome = outcome.map_err(name_unread_records);
+    }
     let closed = timeout(if outcome.is_ok() { common.limit() } else { CLOSE_LIMIT }, consumer.close()).await;
     outcome?;
     Ok(closed.ok().with_context(|| format!("cannot commit the offsets within {} s", common.limit().as_secs()))??)
+}
+
+/// A closed pipe ends other commands with success. Here, records that count as consumed may still have been in it.
+fn name_unread_records(error: anyhow::Error) -> anyhow::Error {
+    if error.downcast_ref::<std::io::Error>().is_none_or(|it| it.kind() != std::io::ErrorKind::BrokenPipe) {
+        return error;
+    }
+    anyhow::anyhow!(
+        "the pipe was closed; records that were written to it count as consumed, even if nothing read them. To take \
+         only a few, use --max"
+    )
 }
 
 impl Consume {
