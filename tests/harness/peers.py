@@ -24,7 +24,7 @@ def services() -> list[str]:
     paths = []
     for file in ROOT.glob("proto/**/*.proto"):
         text = file.read_text()
-        package = re.search(r"^package ([\w.]+);", text, re.MULTILINE)[1]
+        (package,) = re.findall(r"^package ([\w.]+);", text, re.MULTILINE)
         found = re.findall(r"^service (\w+) \{.*?rpc (\w+)", text, re.MULTILINE | re.DOTALL)
         paths += [f"/{package}.{service}/{method}" for service, method in found]
     # It is served only during an import, whose tests cover it.

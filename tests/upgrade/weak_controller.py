@@ -11,6 +11,7 @@ import threading
 import time
 from contextlib import closing, suppress
 from pathlib import Path
+from typing import Any
 
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -48,7 +49,7 @@ def hold_data_connection(broker: Broker) -> threading.Thread:
 
 
 def run(cluster: SecureCluster, wiretap: peers.Wiretap, old: Path) -> None:
-    settings = cluster.access("admin").librdkafka()
+    settings: dict[str, Any] = cluster.access("admin").librdkafka()
     with using(old):
         cluster.start()
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap, **settings})
