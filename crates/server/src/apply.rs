@@ -65,7 +65,7 @@ pub async fn keep_trying(request: Option<Request>, opened: impl Future<Output = 
 /// `vltava apply` for this file, without the options that select the cluster.
 pub fn command(file: &Path) -> anyhow::Result<Command> {
     let mut command = Command::new(std::env::current_exe().context("cannot find this program's executable")?);
-    command.args(["apply", "--yes", "--file"]).arg(file);
+    command.args(["apply", "--yes", "--keep-passwords", "--file"]).arg(file);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
     Ok(command)
 }

@@ -125,6 +125,15 @@ impl State {
         Ok(state)
     }
 
+    /// Leaves the passwords that differ out of the plan, with a warning.
+    pub fn keep_passwords(&mut self) {
+        let names = BTreeSet::from_iter(std::mem::take(&mut self.other_passwords).into_iter().map(|(name, _)| name));
+        self.has_uncompared_passwords |= !names.is_empty();
+        for name in names {
+            self.warnings.push(format!("the password of {name} differs and is kept; `vltava users set` replaces it"));
+        }
+    }
+
     /// Finds the stored passwords that differ from the files'. Those that the cluster does not compare count as
     /// different with `assumes_different`, and are otherwise kept with a warning.
     pub async fn compare_passwords(

@@ -44,6 +44,9 @@ pub struct Arguments {
     /// Also delete the topics, users, ACLs, quotas and subjects that the files' sections do not list.
     #[arg(long)]
     prune: bool,
+    /// For the runs at a node's start, where nobody can allow a replacement: warn of passwords that differ, and keep them.
+    #[arg(long, hide = true, conflicts_with = "allow_destructive")]
+    keep_passwords: bool,
     #[command(flatten)]
     registry: Registry,
     #[command(flatten)]
@@ -68,6 +71,9 @@ pub async fn run(arguments: &Arguments, console: &mut Console<'_>) -> anyhow::Re
     let caller = changing::caller(common)?;
     let mut state = State::read(&mut admin, registry.as_ref(), &desired, caller.principal).await?;
     state.compare_passwords(&mut admin, &desired, arguments.allow_destructive && !arguments.check).await?;
+    if arguments.keep_passwords {
+        state.keep_passwords();
+    }
     for warning in &state.warnings {
         console.complain(format_args!("warning: {warning}"))?;
     }
