@@ -13,6 +13,7 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness import certificates, history, peers, secure, wire
+from harness.commands import run_vltava
 from harness.peers import Wiretap, message
 from harness.processes import Broker, binary, free_ports, running, wait_for
 from harness.secure import Access, SecureCluster
@@ -219,6 +220,9 @@ def test_a_registered_broker_without_credentials_gets_no_records(tmp_path, nodes
     doctor = [binary(), "doctor", "--bootstrap-server", leader.address, *login, "--output", "json", "--timeout", "6"]
     wait_for("the doctor's finding", lambda: b"serves records to broker 2, which fails the authentication"
              in subprocess.run(doctor, capture_output=True, check=False, timeout=120).stdout, 120)
+    refused = run_vltava("features", "upgrade", "--bootstrap-server", leader.address, *login, code=1).stderr
+    assert "serves records to broker 2" in refused and "--allow-destructive" in refused
+    command(leader, "features", "upgrade", "--allow-destructive", *login)
 
 
 def test_no_listener_serves_records_to_an_anonymous_peer(tmp_path):

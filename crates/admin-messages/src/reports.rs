@@ -89,6 +89,9 @@ pub struct Problem {
     /// Set if other nodes see the same trouble. The doctor shows one note for each cause.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shared_cause: Option<String>,
+    /// Whether finalizing the upgrade would lock a broker out.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub blocks_finalizing: bool,
 }
 
 impl Problem {

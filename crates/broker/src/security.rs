@@ -256,13 +256,36 @@ impl Security {
         });
         let listener = &self.config.inter_broker_listener;
         let tolerated = self.tolerated_brokers().into_iter().map(|id| {
-            Problem::warning(
+            let problem = Problem::warning(
                 format!("serves records to broker {id}, which fails the authentication of listener {listener}"),
                 "Give that broker a certificate and a login that the others accept, and restart it. With security.version 2 \
                  they refuse it. See docs/operate/security/nodes.md#records.",
+            );
+            Problem { blocks_finalizing: true, ..problem }
+        });
+        let unchecked = self.why_brokers_go_unchecked().map(|cause| {
+            Problem::warning(
+                format!("serves records to other brokers without the authentication of listener {listener}: {cause}"),
+                "Correct that in each broker's settings, and restart the brokers. See docs/operate/security/nodes.md#records.",
             )
         });
-        stale.chain(refused).chain(tolerated).collect()
+        stale.chain(refused).chain(tolerated).chain(unchecked).collect()
+    }
+
+    /// What the settings lack for the inter-broker listener to authenticate other brokers, if there are any.
+    fn why_brokers_go_unchecked(&self) -> Option<&'static str> {
+        self.config.record_protocol()?;
+        let brokers = self.images.get()?.borrow().live_brokers().count();
+        let name = &self.config.inter_broker_listener;
+        let listener = self.listener(name)?;
+        let authenticates = self.config.authenticates(name, self.config.listener(name)?.security_protocol);
+        if brokers < 2 || !authenticates {
+            return None;
+        }
+        if listener.tls().is_some_and(|tls| !tls.trusts_itself()) {
+            return Some("its trust store does not accept its own certificate");
+        }
+        (listener.sasl().is_some() && self.login(name).is_none()).then_some("it has no JAAS entry with a login")
     }
 
     /// Leaves out those that have restarted since.

@@ -275,6 +275,18 @@ impl Facts {
         self.brokers.get(&id).is_some_and(|broker| broker.is_cut_off)
     }
 
+    /// The reported problems that finalizing the upgrade would turn into a lockout, each with its fix.
+    #[must_use]
+    pub fn obstacles_to_finalizing(&self) -> Vec<String> {
+        let mut obstacles = Vec::new();
+        for node in self.servers.iter().flat_map(|server| &server.report) {
+            for problem in node.report.problems.iter().filter(|problem| problem.blocks_finalizing) {
+                obstacles.push(format!("node {} {}. {}", node.report.node_id, problem.text, problem.fix));
+            }
+        }
+        obstacles
+    }
+
     /// Of a broker, or of a voter that has reported it.
     pub fn rack(&self, id: i32) -> Option<&str> {
         if let Some(broker) = self.brokers.get(&id) {

@@ -1,18 +1,23 @@
 //! `vltava features`: shows feature levels, and finalizes an upgrade.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use clap::{Args, Subcommand};
 use serde_json::json;
-use vltava_client::AdminError;
+use vltava_admin::health;
 use vltava_client::admin::UpgradeType;
+use vltava_client::{Admin, AdminError};
 use vltava_types::ErrorCode;
 
 use super::report::Report;
 use super::{Common, Listing, Outcome, pair};
 use crate::console::Console;
 use crate::failures::cannot;
+
+/// From its level 2 on, brokers refuse one that fails the inter-broker listener's authentication.
+const SECURITY_VERSION: &str = "security.version";
 
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
@@ -42,6 +47,9 @@ struct Update {
     /// Check the update without applying it.
     #[arg(long)]
     dry_run: bool,
+    /// Finalize even if that locks out a broker whose certificate or login the others do not accept.
+    #[arg(long)]
+    allow_destructive: bool,
     #[command(flatten)]
     common: Common,
 }
@@ -74,6 +82,11 @@ async fn update(arguments: Update, upgrade_type: UpgradeType, console: &mut Cons
     if levels.is_empty() {
         levels = before.iter().map(|(name, levels)| (name.clone(), levels.max)).collect();
     }
+    let from = before.get(SECURITY_VERSION).map_or(0, |levels| levels.finalized);
+    let begins_to_refuse = from < 2 && levels.get(SECURITY_VERSION).is_some_and(|level| *level >= 2);
+    if begins_to_refuse && !arguments.allow_destructive {
+        Box::pin(check_brokers(&arguments.common, &mut admin)).await?;
+    }
     match admin.update_features(&levels, upgrade_type, arguments.dry_run).await {
         Err(AdminError::Api(error)) if error.code == ErrorCode::UnsupportedVersion => {
             bail!("the broker does not support feature updates; upgrade every node first")
@@ -97,6 +110,21 @@ async fn update(arguments: Update, upgrade_type: UpgradeType, console: &mut Cons
         report.push(vec![json!(name), json!(from), json!(level), json!(result)]);
     }
     arguments.common.show(&report, console)
+}
+
+/// Fails if a broker gets records only because the upgrade is not finalized.
+async fn check_brokers(common: &Common, admin: &mut Admin) -> Outcome {
+    let target = common.target(&[])?;
+    let examined = health::Target {
+        options: target.options.clone(),
+        security: target.security().clone(),
+        quorum_wait: common.quorum_wait(),
+        max_transaction_age: Duration::from_secs(health::MAX_TRANSACTION_AGE_SECONDS.into()),
+    };
+    let obstacles = health::collect(Ok(admin), &examined).await.obstacles_to_finalizing();
+    ensure!(obstacles.is_empty(), "{}\nto finalize anyway, add --allow-destructive", obstacles.join("\n"));
+    admin.restart_time_limit();
+    Ok(())
 }
 
 fn feature_level(text: &str) -> Result<(String, i16), String> {

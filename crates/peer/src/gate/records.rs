@@ -57,6 +57,8 @@ impl RecordGate {
     /// `listener` has the protection of records. The principals of `logins` do not count.
     #[must_use]
     pub fn new(acceptor: Acceptor, listener: SecuredListener, logins: Nodes, keys: Keys, tolerated: Tolerated) -> Self {
+        // As in Kafka, the stored credential decides. This broker's own password may have been replaced since its start.
+        let logins = Nodes { own_scram_credential: None, ..logins };
         Self {
             acceptor,
             listener,
