@@ -121,6 +121,18 @@ def test_every_way_to_a_shorter_retention_is_refused(own, shell):
     assert [starts(own, topic) for topic in ("table", "forever", "inherits")] == [[0]] * 3
 
 
+def test_a_lockout_is_seen_without_the_right_to_read_the_brokers_settings(make_cluster):
+    cluster = make_cluster(1, authorizer_class_name="org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+                           allow_everyone_if_no_acl_found="true")
+    shell = Shell(cluster.bootstrap, "--timeout", "40")
+    create_topic(cluster, "orders")
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "client.id": "shop"})
+    wait_for("a write", lambda: not write(producer, "orders"))
+    shell.run("acls allow ANONYMOUS alter --cluster --allow-destructive")
+    said = shell.run("acls allow alice read --topic orders", 1).stderr
+    assert '"shop"' in said and "--allow-destructive" in said
+
+
 def test_a_first_acl_that_locks_out_a_writer_is_refused(make_cluster, tmp_path):
     cluster = make_cluster(1, authorizer_class_name="org.apache.kafka.metadata.authorizer.StandardAuthorizer",
                            allow_everyone_if_no_acl_found="true")

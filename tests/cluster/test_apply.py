@@ -177,6 +177,21 @@ def test_a_broker_applies_the_file_of_its_variable(make_cluster, tmp_path, monke
     wait_for("the topic", lambda: "boxed" in tool.topics(), timeout=90)
 
 
+def test_a_start_keeps_a_password_that_differs_and_applies_the_rest(make_cluster, tmp_path, monkeypatch):
+    cluster = make_cluster(1)
+    tool = Tool(tmp_path, "-b", cluster.bootstrap)
+    users = "users: [{name: shop, password: {env: SECRET}}]"
+    tool.apply(users, "--yes")
+    (tmp_path / "other").write_text("another password")
+    (tmp_path / "start.yaml").write_text("topics: [{name: boxed}]\nusers: [{name: shop, password: {file: other}}]")
+    monkeypatch.setenv("VLTAVA_APPLY", str(tmp_path / "start.yaml"))
+    cluster.stop()
+    (broker,) = cluster.start().brokers
+    wait_for("the warning", lambda: "the password of shop differs and is kept" in broker.log_text(), timeout=90)
+    assert "boxed" in tool.topics()
+    tool.apply(users, "--check")
+
+
 def test_an_old_strimzi_clusters_resources_are_applied(tool):
     text = """\
 kind: List

@@ -135,6 +135,43 @@ def test_records_leave_a_weaker_controller_listener(tmp_path, protocol, node_pro
                 assert not peers.serves_records(broker, Access(node_protocol, None))
 
 
+def admin_options(cluster: SecureCluster, tmp_path) -> tuple[str, ...]:
+    file = cluster.access("admin").write(tmp_path / "admin.properties")
+    return ("--bootstrap-server", cluster.bootstrap, "--command-config", str(file))
+
+
+def test_a_broker_that_restarts_with_a_replaced_password_gets_records(tmp_path):
+    jaas = "listener.name.client.scram-sha-256.sasl.jaas.config"
+    login = secure.jaas("SCRAM-SHA-256", "node")
+    cluster = SecureCluster(tmp_path, 2, "SASL_PLAINTEXT", "PLAINTEXT", separate_controller=True)
+    for node in cluster.nodes:
+        node.settings |= {"sasl.mechanism.inter.broker.protocol": "SCRAM-SHA-256", jaas: login,
+                          "vltava.scram.initial.users": f"SCRAM-SHA-256=[name=node,password={secure.password('node')}]"}
+    with running(cluster):
+        leader, follower = cluster.brokers
+        create_topic(cluster, [1, 2])
+        producer = Producer({"bootstrap.servers": leader.address, **cluster.access("admin").librdkafka()})
+        producer.produce("payments", b"first")
+        assert producer.flush(60) == 0
+        run_vltava("users", "set", "node", *admin_options(cluster, tmp_path), input="replaced")
+        follower.stop()
+        follower.settings[jaas] = login.replace(secure.password("node"), "replaced")
+        follower.start()
+        producer.produce("payments", MARK)
+        assert producer.flush(60) == 0
+        wait_for("the records", lambda: has_records(follower), 60)
+
+
+def test_the_doctor_names_a_listener_that_cannot_authenticate_brokers(tmp_path):
+    cluster = SecureCluster(tmp_path, 2, "SASL_SSL", "PLAINTEXT", **SMALL)
+    for node in cluster.nodes:
+        without_login(node)
+    with running(cluster):
+        options = admin_options(cluster, tmp_path)
+        wait_for("the finding", lambda: "without the authentication of listener CLIENT: it has no JAAS entry"
+                 in run_vltava("doctor", "--output", "json", *options, code=None).stdout, 120)
+
+
 def test_a_controller_listener_that_protects_as_much_carries_the_records(tmp_path):
     cluster = SecureCluster(tmp_path, 2, "SASL_PLAINTEXT", **SMALL)
     with closing(Wiretap(cluster)) as wiretap, running(cluster):

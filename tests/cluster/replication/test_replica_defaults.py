@@ -28,7 +28,7 @@ def write(cluster: Cluster, topic: str) -> str:
         return wire.produce(connection, topic, 0, wire.record_batch([b"record"]))[0]
 
 
-def test_topics_grow_to_three_replicas_and_then_need_two_in_sync(make_cluster):
+def test_topics_grow_to_three_replicas_and_then_need_two_in_sync(make_cluster, tmp_path):
     cluster = make_cluster(separate_controller=True, **UNSET_REPLICATION)
     first, *others = cluster.brokers
     vltava(cluster, "topics", "create", "early")
@@ -41,6 +41,10 @@ def test_topics_grow_to_three_replicas_and_then_need_two_in_sync(make_cluster):
 
     vltava(cluster, "topics", "create", "created", "--partitions", "2")
     vltava(cluster, "topics", "create", "chosen", "--replication-factor", "1")
+    vltava(cluster, "topics", "create", "chosen-later")
+    vltava(cluster, "topics", "set-replication-factor", "chosen-later", "1")
+    exported = tmp_path / "exported.yaml"
+    exported.write_text(vltava(cluster, "export"))
     produce(first.address, "automatic", [{"value": b"record"}])
     assert minimum(cluster, "created") == 1
     assert {config.source for config in configs(cluster, "created").values()} == {ConfigSource.DEFAULT_CONFIG.value}
@@ -49,7 +53,8 @@ def test_topics_grow_to_three_replicas_and_then_need_two_in_sync(make_cluster):
     for topic in ("created", "automatic"):
         wait_for(f"{topic} to grow", lambda topic=topic: sizes(cluster, topic, "isr") == {3}, 60)
         wait_for("the higher minimum", lambda topic=topic: minimum(cluster, topic) == 2)
-    assert sizes(cluster, "chosen") == {1}
+    assert sizes(cluster, "chosen") == sizes(cluster, "chosen-later") == {1}
+    vltava(cluster, "apply", "--check", "--file", exported)
 
 
 def test_two_replicas_take_writes_with_one_in_sync(make_cluster):
