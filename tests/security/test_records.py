@@ -143,12 +143,12 @@ def admin_options(cluster: SecureCluster, tmp_path) -> tuple[str, ...]:
 def test_a_broker_that_restarts_with_a_replaced_password_gets_records(tmp_path):
     jaas = "listener.name.client.scram-sha-256.sasl.jaas.config"
     login = secure.jaas("SCRAM-SHA-256", "node")
-    cluster = SecureCluster(tmp_path, 2, "SASL_PLAINTEXT", "PLAINTEXT", separate_controller=True)
+    cluster = SecureCluster(tmp_path, 3, "SASL_PLAINTEXT", "PLAINTEXT")
     for node in cluster.nodes:
         node.settings |= {"sasl.mechanism.inter.broker.protocol": "SCRAM-SHA-256", jaas: login,
                           "vltava.scram.initial.users": f"SCRAM-SHA-256=[name=node,password={secure.password('node')}]"}
     with running(cluster):
-        leader, follower = cluster.brokers
+        leader, follower, _ = cluster.brokers
         create_topic(cluster, [1, 2])
         producer = Producer({"bootstrap.servers": leader.address, **cluster.access("admin").librdkafka()})
         producer.produce("payments", b"first")
