@@ -249,6 +249,8 @@ class JavaClient(Worker):
              Path(__file__).parent / "ChaosClient.java", name, group, bootstrap, topic, str(partitions),
              str(per_second), str(PATIENCE_MS)],
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self.log, text=True,
+            # Linux divides the CPU among sessions. In the suites' own, the JVM can starve while it compiles.
+            start_new_session=True,
         )
 
     def run(self) -> None:
