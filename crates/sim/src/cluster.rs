@@ -55,6 +55,9 @@ pub struct ClusterOptions {
     pub duration: Duration,
     /// Broker properties that override the simulation's defaults.
     pub properties: BTreeMap<String, String>,
+    /// Whether `default.replication.factor` and `min.insync.replicas` are unset. Otherwise both are 1, so that a scenario
+    /// chooses every replica, and its invariants know the minimum of every topic.
+    pub has_replica_defaults: bool,
     /// The simulated time per step. A larger tick runs faster, but every message takes at least one tick.
     pub tick: Duration,
     /// Whether the simulation continues after a broker fails: see [`Cluster::exit_status`].
@@ -75,6 +78,7 @@ impl ClusterOptions {
             data_threads: 1,
             duration: Duration::from_secs(120),
             properties: BTreeMap::new(),
+            has_replica_defaults: false,
             tick: TICK,
             allows_broker_failures: false,
             data_disks: 0,
@@ -470,13 +474,14 @@ fn properties(id: u16, options: &ClusterOptions) -> BTreeMap<String, String> {
         (quorum_key, voters.join(",")),
         ("log.dirs", log_dirs.join(",")),
         ("metadata.log.dir", log_dir(i32::from(id), 0)),
-        // A scenario that needs more sets them. Its invariants then know the minimum of every topic.
-        ("default.replication.factor", "1".to_owned()),
-        ("min.insync.replicas", "1".to_owned()),
     ]
     .into_iter()
     .map(|(key, value)| (key.to_owned(), value))
     .collect();
+    if !options.has_replica_defaults {
+        properties.insert("default.replication.factor".to_owned(), "1".to_owned());
+        properties.insert("min.insync.replicas".to_owned(), "1".to_owned());
+    }
     properties.extend(options.properties.clone());
     properties
 }

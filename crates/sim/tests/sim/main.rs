@@ -17,6 +17,7 @@ mod outages;
 mod planned_elections;
 mod quorum_changes;
 mod racks;
+mod replica_defaults;
 mod share_groups;
 mod streams_groups;
 mod three_brokers;
