@@ -9,7 +9,7 @@ from commands import TIMEOUT, run
 from images import DEPLOY
 
 CHART = DEPLOY / "helm/vltava"
-RELEASED_CHART = DEPLOY.parent / "tests/deploy/d3f33d2-chart.tar.gz"
+RELEASED_CHART = DEPLOY.parent / "tests/deploy/284705e-chart.tar.gz"
 #: The last chart that fixed the user id on OpenShift too.
 FIXED_USER_CHART = DEPLOY.parent / "tests/deploy/8ce3c53-chart.tar.gz"
 
