@@ -145,6 +145,15 @@ def test_a_new_queue_gets_committed_records_unless_it_has_a_level(readers):
         assert [row["value"] for row in rows] == [level]
 
 
+def test_a_queue_with_the_default_level_is_refused_on_a_transactional_topic(readers):
+    readers.shell.run("queues create existing --topic transactional --topic plain")
+    readers.shell.run("configs unset group existing share.isolation.level")
+    readers.shell.run("consume plain --queue existing --max 0")
+    error = readers.shell.run("consume transactional --queue existing --max 0", code=1).stderr
+    readers.shell.run(error.split("`")[1].removeprefix("vltava "))
+    readers.shell.run("consume transactional --queue existing --max 0")
+
+
 def test_formats_and_values_are_kcats_bytes(readers):
     every_placeholder = r"%t|%p|%o|%T|%k|%K|%s|%S|%R|%h|%%\t\x41\r\n"
     assert readers.ours("odd", "--format", every_placeholder) == readers.kcat("odd", "-f", every_placeholder)
