@@ -104,6 +104,14 @@ def test_records_that_retention_would_delete_are_refused(shell, tmp_path):
     assert [record["value"] for record in exported(shell, "replay-expired")] == ["new", "new", "old"]
 
 
+def test_a_file_that_exceeds_the_retention_size_is_refused(shell, tmp_path):
+    shell.run("topics create replay-small --partitions 2 -c retention.bytes=1048576 -c segment.bytes=1048576")
+    record = {"value": "x" * 500_000}
+    error = replay_file(shell, "replay-small", json_lines(*[record | {"partition": 1}] * 5), tmp_path / "f", code=1).stderr
+    assert "retention.bytes" in error and "nothing was written" in error, error
+    replay_file(shell, "replay-small", json_lines(*[record] * 5), tmp_path / "f")
+
+
 def test_a_wrong_line_is_named_and_those_before_it_are_written(shell, new_topic):
     topic = new_topic("t", "--partitions 1")
     mistakes = {

@@ -62,7 +62,7 @@ pub struct Adopt {
     /// Set one setting of the producer by Kafka's name, such as max.request.size=8388608. May be repeated.
     #[arg(long = "set", value_name = "NAME=VALUE")]
     settings: Vec<String>,
-    /// Also append the records that are older than the topic's retention, which will delete them.
+    /// Also append the records that the topic's retention will delete at once.
     #[arg(long, requires = "topic")]
     allow_destructive: bool,
     /// Serve a partition's directory in place from the broker's next start on, under the id that the broker has logged.

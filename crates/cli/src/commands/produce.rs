@@ -21,7 +21,7 @@ use vltava_types::ErrorCode;
 
 use super::report::Report;
 use super::stall::{CLOSE_LIMIT, Transfer};
-use super::{Common, Outcome};
+use super::{Common, Outcome, expiry};
 use crate::console::Console;
 use crate::failures::together;
 use crate::input::{self, InputFile};
@@ -42,7 +42,7 @@ pub struct Produce {
     /// Choose partitions by key, instead of keeping those of --input.
     #[arg(long, requires = "input", conflicts_with = "partition")]
     repartition: bool,
-    /// Also write the records of --input that are older than the topic's retention, which will delete them.
+    /// Also write the records of --input that the topic's retention will delete at once.
     #[arg(long, requires = "input")]
     allow_destructive: bool,
     /// The key of every record.
@@ -250,11 +250,16 @@ async fn check_file(
             target.provide_partition(partition, producer).await?;
         }
     }
+    let mut sizes: BTreeMap<Option<i32>, u64> = BTreeMap::new();
     for (line, number) in file.lines().zip(1_u64..) {
         let place = || format!("line {number}");
         if let Some(record) = parse(&line?).with_context(place)? {
             target.admit(&record, producer).await.with_context(place)?;
+            *sizes.entry(record.partition).or_default() += expiry::bytes_of(record.key.as_ref(), record.value.as_ref());
         }
+    }
+    for (partition, bytes) in sizes {
+        target.check_size(partition, bytes)?;
     }
     Ok(file.rewind()?)
 }

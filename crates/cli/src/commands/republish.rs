@@ -8,7 +8,7 @@ use vltava_client::{Producer, ProducerConfig, ProducerRecord, Security};
 use vltava_host::clock;
 use vltava_protocol::batch::Record;
 
-use super::expiry::Expiry;
+use super::expiry::{Expiry, bytes_of};
 use super::report::Report;
 use super::stall::Transfer;
 use super::{Common, Outcome};
@@ -24,11 +24,13 @@ pub async fn check_expiry(
 ) -> Outcome {
     let configs = topics::configs(&mut common.target(pairs)?.client(), topic).await;
     let expiry = Expiry::of(&configs.unwrap_or_default());
-    for Record { offset, timestamp, .. } in records {
+    let mut bytes = 0;
+    for Record { offset, timestamp, key, value, .. } in records {
+        bytes += bytes_of(key.as_ref(), value.as_ref());
         let checked = expiry.check(timestamp, clock::now());
         checked.map_err(|error| anyhow!("offset {offset}: {error}\nnothing was written"))?;
     }
-    Ok(())
+    expiry.check_size(bytes).map_err(|error| anyhow!("{error}\nnothing was written"))
 }
 
 /// `pairs` are the producer's settings, as `NAME=VALUE`. An error says how many records were acknowledged.

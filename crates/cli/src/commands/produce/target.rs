@@ -10,6 +10,7 @@ use vltava_admin::topics;
 use vltava_client::{ProducerConfig, ProducerRecord, TimestampMs};
 use vltava_host::clock;
 use vltava_protocol::batch::{BatchBuilder, HEADER_SIZE};
+use vltava_protocol::compression::Compression;
 use vltava_types::ErrorCode;
 
 use super::{Produce, topic_configs};
@@ -105,6 +106,16 @@ impl<'a> Target<'a> {
             Some(timestamp) if !self.arguments.allow_destructive => self.limits.expiry.check(timestamp, clock::now()),
             _ => Ok(()),
         }
+    }
+
+    /// Fails if the topic's retention would delete a part of a file, unless that is allowed. `bytes` go to `partition`, or
+    /// else are spread over all partitions.
+    pub fn check_size(&self, partition: Option<i32>, bytes: u64) -> Outcome {
+        if self.arguments.allow_destructive || self.producer_config.compression_type != Compression::None {
+            return Ok(());
+        }
+        let partitions = if partition.is_some() { 1 } else { self.partitions.max(1) };
+        self.limits.expiry.check_size(bytes / u64::from(partitions.unsigned_abs()))
     }
 
     /// Fails if the topic would reject the record, or delete it at once.
