@@ -20,3 +20,4 @@ pub use finding::{Finding, Severity, shell_words};
 pub use production::{Item, checklist};
 pub use stopping::{Effect, Harm, StopError, StopImpact};
 pub use verdict::Verdict;
+pub use vltava_metadata::features::SECURITY_VERSION;

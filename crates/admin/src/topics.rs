@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use vltava_client::admin::{ConfigChange, ConfigResourceType};
 use vltava_client::{Admin, AdminError, ApiError};
+use vltava_metadata::replica_defaults::FULL_REPLICATION_FACTOR;
 use vltava_protocol::make;
 use vltava_protocol::messages::CreateTopicsRequest;
 use vltava_protocol::messages::create_partitions_request::CreatePartitionsTopic;
@@ -75,4 +76,10 @@ pub async fn delete(
         }
     }
     Ok(outcomes)
+}
+
+/// Whether a topic may get more replicas when brokers join. Clients cannot see whether its replication factor was chosen.
+#[must_use]
+pub fn may_grow(replication_factor: usize, brokers: usize) -> bool {
+    (brokers..usize::from(FULL_REPLICATION_FACTOR.unsigned_abs())).contains(&replication_factor)
 }

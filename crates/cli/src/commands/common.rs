@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use clap::Args;
+use vltava_admin::health;
 use vltava_admin::units::Unit;
 use vltava_client::admin::QuorumState;
 use vltava_client::{Admin, Settings};
@@ -123,6 +124,16 @@ impl Common {
     /// Leaves a part of the timeout for the command itself.
     pub(super) fn quorum_wait(&self) -> Duration {
         (self.limit() * 2 / 3).min(MAX_QUORUM_WAIT)
+    }
+
+    /// How the doctor's checks reach `target`.
+    pub(super) fn examined(&self, target: &Target, max_transaction_age_seconds: u32) -> health::Target {
+        health::Target {
+            options: target.options.clone(),
+            security: target.security().clone(),
+            quorum_wait: self.quorum_wait(),
+            max_transaction_age: Duration::from_secs(max_transaction_age_seconds.into()),
+        }
     }
 
     /// Warns once in a command.

@@ -1,7 +1,6 @@
 //! `vltava doctor`: lists what is wrong with a cluster or puts it at risk, worst first, with the commands that fix it.
 
 use std::fmt::Write as _;
-use std::time::Duration;
 
 use anstyle::{AnsiColor, Style};
 use clap::Args;
@@ -34,12 +33,7 @@ pub struct Arguments {
 pub async fn run(arguments: &Arguments, console: &mut Console<'_>) -> anyhow::Result<u8> {
     let common = &arguments.common;
     let target = common.target(&[])?;
-    let examined = health::Target {
-        options: target.options.clone(),
-        security: target.security().clone(),
-        quorum_wait: common.quorum_wait(),
-        max_transaction_age: Duration::from_secs(arguments.max_transaction_age.into()),
-    };
+    let examined = common.examined(&target, arguments.max_transaction_age);
     let mut reached = common.reach(&target, console).await;
     let facts = health::collect(reached.as_mut().map_err(|error| error.to_string()), &examined).await;
     let mut verdict = Verdict::of(&facts);

@@ -14,9 +14,6 @@ use super::report::{Format, yaml_value};
 use super::{Common, Outcome};
 use crate::console::Console;
 
-/// A topic without a chosen replication factor grows to this one.
-const FULL_REPLICATION_FACTOR: usize = 3;
-
 /// Words that a YAML reader may take for something other than text.
 const KEYWORDS: [&str; 9] = ["null", "true", "false", "yes", "no", "on", "off", "y", "n"];
 
@@ -55,12 +52,11 @@ fn document(state: &State) -> Result<String, fmt::Error> {
 fn topics(state: &State) -> Result<String, fmt::Error> {
     let mut text = String::new();
     let brokers = state.configs.keys().filter(|resource| matches!(resource, Resource::Broker(_))).count();
-    // Such a topic may grow when brokers join, and the file would then lower its replication factor.
-    let may_grow = |factor: usize| factor < FULL_REPLICATION_FACTOR && factor >= brokers;
     for (name, replicas) in &state.topics {
         writeln!(text, "  - name: {}\n    partitions: {}", scalar(name), replicas.len())?;
+        // The file would lower the replication factor of a topic that has grown since.
         if let [factor] = Vec::from_iter(BTreeSet::from_iter(replicas))[..]
-            && !may_grow(*factor)
+            && !vltava_admin::topics::may_grow(*factor, brokers)
         {
             writeln!(text, "    replicationFactor: {factor}")?;
         }

@@ -1,12 +1,11 @@
 //! `vltava features`: shows feature levels, and finalizes an upgrade.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use clap::{Args, Subcommand};
 use serde_json::json;
-use vltava_admin::health;
+use vltava_admin::health::{self, SECURITY_VERSION};
 use vltava_client::admin::UpgradeType;
 use vltava_client::{Admin, AdminError};
 use vltava_types::ErrorCode;
@@ -15,9 +14,6 @@ use super::report::Report;
 use super::{Common, Listing, Outcome, pair};
 use crate::console::Console;
 use crate::failures::cannot;
-
-/// From its level 2 on, brokers refuse one that fails the inter-broker listener's authentication.
-const SECURITY_VERSION: &str = "security.version";
 
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
@@ -82,8 +78,9 @@ async fn update(arguments: Update, upgrade_type: UpgradeType, console: &mut Cons
     if levels.is_empty() {
         levels = before.iter().map(|(name, levels)| (name.clone(), levels.max)).collect();
     }
-    let from = before.get(SECURITY_VERSION).map_or(0, |levels| levels.finalized);
-    let begins_to_refuse = from < 2 && levels.get(SECURITY_VERSION).is_some_and(|level| *level >= 2);
+    // From level 2 on, brokers refuse one that fails the inter-broker listener's authentication.
+    let from = before.get(SECURITY_VERSION.name).map_or(0, |levels| levels.finalized);
+    let begins_to_refuse = from < 2 && levels.get(SECURITY_VERSION.name).is_some_and(|level| *level >= 2);
     if begins_to_refuse && !arguments.allow_destructive {
         Box::pin(check_brokers(&arguments.common, &mut admin)).await?;
     }
@@ -114,13 +111,7 @@ async fn update(arguments: Update, upgrade_type: UpgradeType, console: &mut Cons
 
 /// Fails if a broker gets records only because the upgrade is not finalized.
 async fn check_brokers(common: &Common, admin: &mut Admin) -> Outcome {
-    let target = common.target(&[])?;
-    let examined = health::Target {
-        options: target.options.clone(),
-        security: target.security().clone(),
-        quorum_wait: common.quorum_wait(),
-        max_transaction_age: Duration::from_secs(health::MAX_TRANSACTION_AGE_SECONDS.into()),
-    };
+    let examined = common.examined(&common.target(&[])?, health::MAX_TRANSACTION_AGE_SECONDS);
     let obstacles = health::collect(Ok(admin), &examined).await.obstacles_to_finalizing();
     ensure!(obstacles.is_empty(), "{}\nto finalize anyway, add --allow-destructive", obstacles.join("\n"));
     admin.restart_time_limit();
