@@ -104,6 +104,11 @@ def test_a_harmful_change_is_made_only_after_its_forecast(page, cluster, broker,
     wait_for("the deletion without a forecast", lambda: not cluster.topic("slip"))
 
 
+def test_a_near_miss_of_a_protective_broker_config_is_refused(broker):
+    status, text = request(broker, "/api/broker/configs", {"id": 1, "config": "log.retention.days", "value": "30"})
+    assert status == 400 and "did you mean log.retention.hours?" in text, text
+
+
 @pytest.mark.long
 def test_the_keyboard_is_enough_and_the_theme_is_kept(page, cluster, broker):
     def tab_to(name):

@@ -19,7 +19,7 @@ from harness.commands import run_vltava
 from harness.every_login import MECHANISMS, EveryLogin
 from harness.history import EAGER
 from harness.kafka import QUICK_START_JVM, java_command
-from harness.processes import free_ports, wait_for
+from harness.processes import UNSET_REPLICATION, free_ports, wait_for
 from harness.sasl import log_in, unsigned_token
 from harness.secure import Access, jaas, key_store, listener_port, password
 from harness.topics import consume, create_topic, deliver, produce
@@ -155,6 +155,20 @@ def test_a_lone_node_with_defaults(new_cluster, leave, tmp_path):
     (command,) = set(re.findall("`(kafka-configs.sh .*)`", said))
     run_as_printed(command, tmp_path)
     wait_for("the restored config", lambda: config(client, "orders", UNCLEAN) == "true")
+
+
+def test_kafka_keeps_the_default_replication(new_cluster, leave):
+    vltava = new_cluster(3, **UNSET_REPLICATION).start()
+    run(vltava, "topics create orders")
+    run(vltava, "topics create single --replication-factor 1")
+    produce(vltava, "orders", [{"value": b"before"}])
+
+    kafka, _ = leave(vltava, "4.2.0")
+    client = admin(kafka.start())
+    assert [config(client, topic, "min.insync.replicas") for topic in ("orders", "single")] == ["2", "1"]
+    client.create_topics([NewTopic("new")])["new"].result(TIMEOUT)
+    wait_for("three replicas", lambda: [len(it["replicas"]) for it in kafka.topic("new").values()] == [3])
+    assert values(kafka, 1) == [b"before"]
 
 
 def test_brokers_with_the_settings_of_zookeeper_and_a_jaas_file(new_cluster, leave, tmp_path, monkeypatch, request):

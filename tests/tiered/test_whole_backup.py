@@ -17,7 +17,7 @@ from tiering import EARLIEST, LATEST, Topic, assert_same, findings, metric, rows
 
 from harness import wire
 from harness.commands import run_vltava, vltava
-from harness.processes import REPLICATED, binary, free_ports, replicated_on, wait_for
+from harness.processes import REPLICATED, UNSET_REPLICATION, binary, free_ports, replicated_on, wait_for
 from harness.secure import SecureCluster, password
 from harness.topics import consume, deliver, produce
 
@@ -378,6 +378,19 @@ def test_newest_point_outlives_the_grace_period_and_restores_a_stricter_minimum(
     assert "min.insync.replicas=2" in vltava(
         new, "kafka-configs", "--entity-type=brokers", "--entity-default", "--describe"
     )
+
+
+@pytest.mark.long
+def test_a_topic_with_one_replica_is_restored_with_the_default(start, files):
+    old = start(files, **BACKUP)
+    topic = Topic(old, **UNTIERED)
+    topic.write(10, 100)
+    wait_point(files)
+    lose(old)
+    new = start(files, 3, **UNSET_REPLICATION)
+    restore(new)
+    moved(topic, new).assert_readable()
+    wait_for("three replicas", lambda: [len(it["isr"]) for it in new.topic(topic.name).values()] == [3], 60)
 
 
 @pytest.mark.long
