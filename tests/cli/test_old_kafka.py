@@ -105,7 +105,7 @@ def test_commands_work(kafka):
 
 
 def test_a_forecast_counts_records(kafka):
-    pattern = r"topic t will lose its only record \(\d+ B\) at the next retention check, within 5m\nnothing is changed"
+    pattern = r"topic t will lose its only record \(\d+ B\) at the next retention check, within 5m\nnote: that deletes"
     assert re.search(pattern, run(kafka, "configs set topic t retention.ms=30 --dry-run").stderr)
     assert "topic t will lose" in run(kafka, "configs set broker default log.retention.ms=30 --dry-run").stderr
     assert "warning" not in run(kafka, "configs set topic t retention.ms=30d --dry-run").stderr
