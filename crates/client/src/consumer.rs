@@ -3,6 +3,7 @@
 //! The decision logic owns no socket or clock: see [`positions`], [`assignor`] and [`group::group_step`]. Like Kafka's
 //! consumer, it makes progress only during a poll. Only heartbeats run in the background.
 
+mod added;
 pub mod assignor;
 mod committed;
 mod config;
@@ -37,6 +38,7 @@ use vltava_types::{ErrorCode, Offset};
 
 use crate::network::Network;
 use crate::{ClientError, ClusterView, Security, SettingError, Settings};
+use added::AddedPartitions;
 use committed::CommittedOffset;
 use group::{Group, Joined, Membership, Signal};
 use positions::{PartitionRequest, Positions};
@@ -91,6 +93,7 @@ pub struct Consumer {
     subscription: Subscription,
     view: ClusterView,
     positions: Positions,
+    added: AddedPartitions,
     buffered: VecDeque<Buffered>,
     in_flight: FuturesUnordered<InFlightRequest>,
     /// The brokers with a fetch in flight, and when each fetch was sent.
@@ -174,6 +177,7 @@ impl Consumer {
         let (signal_sender, signals) = mpsc::channel(4);
         Self {
             positions: Positions::new(config.auto_offset_reset),
+            added: AddedPartitions::default(),
             group,
             rack: String::new(),
             network,

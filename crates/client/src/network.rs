@@ -170,6 +170,11 @@ impl Network {
         self.state.lock().must_rotate = true;
     }
 
+    /// Closes all connections. Later requests open new ones.
+    pub(crate) fn disconnect_all(&self) {
+        self.state.lock().links.clear();
+    }
+
     /// Requests the metadata of `topics` (all if `None`) from any broker, and caches the brokers' addresses.
     pub(crate) async fn metadata(
         &self,

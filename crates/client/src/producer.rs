@@ -150,12 +150,13 @@ struct Admitted {
 
 /// Sends records. Clones share everything.
 ///
-/// Call [`Producer::flush`] or [`Producer::close`] before the last clone is dropped. The drop cannot wait, so it
-/// discards the records that are not acknowledged yet, and logs a warning with their number.
+/// After the last clone is dropped, the producer still delivers its records in the background. A runtime that shuts
+/// down waits for that, for up to `delivery.timeout.ms`. A warning reports the records that fail then.
+/// [`std::process::exit`] waits for nothing, so call [`Producer::flush`] or [`Producer::close`] before it.
 #[derive(Clone)]
 pub struct Producer {
     shared: Arc<Shared>,
-    /// The sender task ends when the last clone is dropped.
+    /// The sender task begins to shut down when the last clone is dropped.
     _alive: watch::Receiver<()>,
 }
 
@@ -184,6 +185,17 @@ struct Pending {
     is_closed: bool,
     /// See [`Producer::take_refusal`].
     refusal: Option<ApiError>,
+    /// See [`Producer::discard_on_drop`].
+    discards_on_drop: bool,
+    /// Present once the sender shuts down.
+    losses: Option<Losses>,
+}
+
+/// The records that failed when the application could no longer react.
+#[derive(Default)]
+struct Losses {
+    count: usize,
+    first_cause: Option<ProduceError>,
 }
 
 /// Counts the records without an outcome by generation. Each flush starts a new generation and waits for earlier ones.
@@ -256,8 +268,17 @@ impl Producer {
         Ok(Self::with_security(ProducerConfig::from_settings(settings)?, security))
     }
 
+    /// Makes the drop of the last clone fail the unacknowledged records at once, with [`ProduceError::Closed`]. This is
+    /// for an application that checks every outcome, and must neither wait nor write more after it has given up.
+    #[must_use]
+    pub fn discard_on_drop(self) -> Self {
+        self.shared.pending.lock().discards_on_drop = true;
+        self
+    }
+
     fn start(config: ProducerConfig, network: Network, transactional: Option<(String, TransactionVersion)>) -> Self {
         let memory = config.buffer_memory.min(Semaphore::MAX_PERMITS).min(u32::MAX as usize);
+        let discards_on_drop = transactional.is_some();
         let shared = Arc::new(Shared {
             transactional,
             network,
@@ -267,6 +288,8 @@ impl Producer {
                 generations: Generations::default(),
                 is_closed: false,
                 refusal: None,
+                discards_on_drop,
+                losses: None,
             }),
             topics: Mutex::default(),
             metadata_updates: watch::Sender::new(0),
@@ -343,19 +366,7 @@ impl Producer {
 
     /// Sends all buffered records regardless of `linger.ms`, and waits until each has an outcome.
     pub async fn flush(&self) {
-        let mut finished = self.shared.finished.subscribe();
-        let generation = {
-            let mut pending = self.shared.pending.lock();
-            pending.accumulator.make_urgent();
-            pending.generations.current += 1;
-            pending.generations.current - 1
-        };
-        self.shared.wake.notify_one();
-        while !self.shared.pending.lock().generations.is_finished(generation) {
-            if finished.changed().await.is_err() {
-                return;
-            }
-        }
+        self.shared.flush().await;
     }
 
     /// Rejects further records, and waits up to `timeout` for the outcomes of the buffered ones. Records that remain
@@ -484,21 +495,20 @@ impl Drop for MemoryWaiter<'_> {
     }
 }
 
-/// A runtime that shuts down drops the sender before it can notice that the producer is gone.
-impl Drop for Shared {
-    fn drop(&mut self) {
-        self.warn_of_discarded_records();
-    }
-}
-
 impl Shared {
-    /// The records of a transaction are not lost: they were never committed.
-    fn warn_of_discarded_records(&self) {
-        let count: usize = self.pending.lock().generations.unfinished.values().sum();
-        if count > 0 && self.transactional.is_none() {
-            crate::warning::warn(format_args!(
-                "a producer was dropped without flush() or close(); unacknowledged records that may be lost: {count}"
-            ));
+    async fn flush(&self) {
+        let mut finished = self.finished.subscribe();
+        let generation = {
+            let mut pending = self.pending.lock();
+            pending.accumulator.make_urgent();
+            pending.generations.current += 1;
+            pending.generations.current - 1
+        };
+        self.wake.notify_one();
+        while !self.pending.lock().generations.is_finished(generation) {
+            if finished.changed().await.is_err() {
+                return;
+            }
         }
     }
 
@@ -510,6 +520,12 @@ impl Shared {
     fn report(&self, completed: impl IntoIterator<Item = Completed<PendingRecord>>) {
         let mut generations = Vec::new();
         for Completed { waiting, result } in completed {
+            if let Err(cause) = &result
+                && let Some(losses) = &mut self.pending.lock().losses
+            {
+                losses.count += waiting.len();
+                losses.first_cause.get_or_insert_with(|| cause.clone());
+            }
             for (index, waiting) in waiting.into_iter().enumerate() {
                 let result = result.clone().map(|written| RecordMetadata {
                     partition: waiting.partition,

@@ -1,4 +1,4 @@
-//! A consumer's settings: Kafka's names and defaults.
+//! A consumer's settings: Kafka's names, and its defaults except for `auto.offset.reset` and `isolation.level`.
 
 use std::time::Duration;
 
@@ -9,8 +9,11 @@ use crate::settings::{SettingError, Settings};
 /// Where to start if a partition has no valid position: `auto.offset.reset`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OffsetReset {
-    Earliest,
+    /// Applies if the setting is absent. A group that is new to a topic starts at its end, and skips nothing later: an
+    /// offset that is out of range, and a partition that was added, continue at the earliest record.
     #[default]
+    LatestThenEarliest,
+    Earliest,
     Latest,
     /// Report an error instead.
     None,
@@ -118,7 +121,7 @@ impl ConsumerConfig {
             bootstrap_servers,
             connection,
             group_instance_id: settings.take("group.instance.id").filter(|id| !id.is_empty()),
-            auto_offset_reset: settings.choice("auto.offset.reset", OffsetReset::Latest, &reset)?,
+            auto_offset_reset: settings.choice("auto.offset.reset", OffsetReset::default(), &reset)?,
             enable_auto_commit: settings.flag("enable.auto.commit", true)? && group_id.is_some(),
             auto_commit_interval: settings.millis("auto.commit.interval.ms", 5_000)?,
             session_timeout: settings.millis("session.timeout.ms", 45_000)?,
@@ -129,7 +132,7 @@ impl ConsumerConfig {
             fetch_max_bytes: settings.number("fetch.max.bytes", 50 * 1024 * 1024, 0)?,
             fetch_max_wait: settings.millis("fetch.max.wait.ms", 500)?,
             max_partition_fetch_bytes: settings.number("max.partition.fetch.bytes", 1024 * 1024, 0)?,
-            isolation_level: settings.choice("isolation.level", IsolationLevel::ReadUncommitted, &isolation)?,
+            isolation_level: settings.choice("isolation.level", IsolationLevel::ReadCommitted, &isolation)?,
             assignors,
             allow_auto_create_topics: settings.flag("allow.auto.create.topics", true)?,
             exclude_internal_topics: settings.flag("exclude.internal.topics", true)?,

@@ -443,6 +443,17 @@ impl Group {
         }
     }
 
+    /// The topics for which the group has offsets. Like a join, it retries without a time limit.
+    pub(super) async fn committed_topics(&self) -> Result<BTreeSet<String>, ConsumeError> {
+        let request = make!(OffsetFetchRequest { group_id: (&*self.id).into(), topics: None });
+        loop {
+            match self.committed_once(&request).await {
+                Ok(committed) => return Ok(committed.into_keys().map(|partition| partition.topic).collect()),
+                Err(cause) => self.back_off(cause, Instant::now() + OFFSET_FETCH_TIMEOUT).await?,
+            }
+        }
+    }
+
     async fn committed_once(
         &self,
         request: &OffsetFetchRequest,

@@ -247,6 +247,10 @@ impl Positions {
         std::mem::take(&mut self.resets).into_values().collect()
     }
 
+    pub fn needs_committed_lookup(&self) -> bool {
+        self.partitions.values().any(|position| position.state == State::Unknown(Lookup::Committed))
+    }
+
     /// Returns the partitions that need their committed offset, and marks those lookups as in flight.
     pub fn take_committed_lookups(&mut self) -> Vec<PartitionRequest> {
         let mut taken = Vec::new();
@@ -359,6 +363,12 @@ impl Positions {
         Ok(())
     }
 
+    /// The group has no offset for the partition, which was added to a topic that the group reads.
+    pub fn on_added(&mut self, requested: &PartitionRequest) -> Result<(), PartitionError> {
+        let policy = if self.reset == OffsetReset::LatestThenEarliest { OffsetReset::Earliest } else { self.reset };
+        self.reset(requested, policy)
+    }
+
     /// The request got no response, or went to the wrong broker. Schedules a retry at the leader.
     pub fn on_no_response(&mut self, requested: &PartitionRequest) {
         if let Some(position) = self.current_position(requested) {
@@ -425,7 +435,8 @@ impl Positions {
             return PartitionError::RefreshMetadata;
         }
         if code == ErrorCode::OffsetOutOfRange {
-            let is_overridden = self.resets_to_earliest.contains(&requested.partition);
+            let is_overridden =
+                self.reset == OffsetReset::LatestThenEarliest || self.resets_to_earliest.contains(&requested.partition);
             return match self.reset(requested, if is_overridden { OffsetReset::Earliest } else { self.reset }) {
                 Ok(()) => PartitionError::Reset,
                 Err(error) => error,
@@ -499,7 +510,7 @@ impl Positions {
     fn reset(&mut self, requested: &PartitionRequest, policy: OffsetReset) -> Result<(), PartitionError> {
         let timestamp = match policy {
             OffsetReset::Earliest => EARLIEST,
-            OffsetReset::Latest => LATEST,
+            OffsetReset::Latest | OffsetReset::LatestThenEarliest => LATEST,
             OffsetReset::None => {
                 // Every retry returns the same error until the application seeks.
                 self.on_no_response(requested);
@@ -600,6 +611,30 @@ mod tests {
             assert_eq!(positions.on_refused(&requested, ErrorCode::OffsetOutOfRange), PartitionError::Reset);
             assert_eq!(positions.take_leader_lookups(&view).0[&1][0].1, EARLIEST);
         }
+    }
+
+    #[test]
+    fn by_default_only_a_new_group_starts_at_the_end() {
+        let view = led_by(1, 0);
+        let lookups = |policy| {
+            let mut positions = Positions::new(policy);
+            let starts = [Start::Committed, Start::Committed, Start::Offset(Offset(3))];
+            let mut timestamps = Vec::new();
+            for (case, start) in starts.into_iter().enumerate() {
+                positions.assign([(partition(), start)]);
+                let requested = positions.take_committed_lookups().pop();
+                let requested = requested.unwrap_or_else(|| fetch(&mut positions, &view).expect("ready").1);
+                match case {
+                    0 => positions.on_committed(&requested, None).expect("reset"),
+                    1 => positions.on_added(&requested).expect("reset"),
+                    _ => _ = positions.on_refused(&requested, ErrorCode::OffsetOutOfRange),
+                }
+                timestamps.push(positions.take_leader_lookups(&view).0[&1][0].1);
+            }
+            timestamps
+        };
+        assert_eq!(lookups(OffsetReset::default()), [LATEST, EARLIEST, EARLIEST]);
+        assert_eq!(lookups(OffsetReset::Latest), [LATEST; 3]);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Starts a consumer's metadata, offset and fetch requests, and handles their results.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,11 +13,12 @@ use vltava_protocol::messages::list_offsets_request::ListOffsetsTopic;
 use vltava_protocol::messages::{FetchRequest, FetchResponse, ListOffsetsRequest, MetadataResponse};
 use vltava_types::{ErrorCode, LeaderEpoch, Offset};
 
+use super::added::GroupTopics;
 use super::committed::CommittedOffset;
 use super::decode::{Aborted, Decoder};
 use super::group::Joined;
 use super::positions::{LogEnds, PartitionError, PartitionRequest};
-use super::{Buffered, ConsumeError, Consumer, IsolationLevel, MemberState, Subscription, TopicPartition};
+use super::{Buffered, ConsumeError, Consumer, IsolationLevel, MemberState, OffsetReset, Subscription, TopicPartition};
 use crate::messages::list_offsets_request;
 use crate::network::{Network, Purpose};
 use crate::{ClientError, ClusterView};
@@ -40,6 +41,7 @@ type Listed = Vec<(PartitionRequest, Result<Option<Offset>, ErrorCode>)>;
 pub(super) enum Completion {
     /// The requested topics (all if `None`) and the response.
     Metadata(Option<Vec<String>>, Result<MetadataResponse, ClientError>),
+    GroupTopics(Result<BTreeSet<String>, ConsumeError>),
     Joined(Result<Joined, ConsumeError>),
     Committed(Result<(), ConsumeError>),
     CommittedOffsets(Vec<PartitionRequest>, Result<BTreeMap<TopicPartition, CommittedOffset>, ConsumeError>),
@@ -58,6 +60,10 @@ impl Consumer {
         }
         self.start_metadata();
         self.positions.expire_read_replicas(now);
+        if self.awaits_group_topics() {
+            self.start_group_topics();
+            return self.start_fetches();
+        }
         if self.is_subscribed() && self.membership.state == MemberState::Outside && self.metadata.received_at.is_some()
         {
             self.join();
@@ -91,6 +97,24 @@ impl Consumer {
             }));
         }
         self.start_fetches();
+    }
+
+    /// Whether the default reset policy will need the group's topics. They must be known before the consumer joins.
+    fn awaits_group_topics(&self) -> bool {
+        self.config.auto_offset_reset == OffsetReset::LatestThenEarliest
+            && self.group.is_some()
+            && !matches!(self.added.group_topics, GroupTopics::Known(_))
+            && (self.is_subscribed() || self.positions.needs_committed_lookup())
+    }
+
+    fn start_group_topics(&mut self) {
+        if self.added.group_topics == GroupTopics::Unknown
+            && self.metadata.received_at.is_some()
+            && let Some(group) = self.group.clone()
+        {
+            self.added.group_topics = GroupTopics::Requested;
+            self.in_flight.push(Box::pin(async move { Completion::GroupTopics(group.committed_topics().await) }));
+        }
     }
 
     /// The next time at which the poll must wake up even without a response.
@@ -132,6 +156,14 @@ impl Consumer {
     pub(super) fn on_completion(&mut self, completion: Completion) -> Result<(), ConsumeError> {
         let outcome = match completion {
             Completion::Metadata(requested, response) => self.on_metadata(requested.as_deref(), response),
+            Completion::GroupTopics(Ok(topics)) => {
+                self.added.group_topics = GroupTopics::Known(topics);
+                Ok(())
+            }
+            Completion::GroupTopics(Err(error)) => {
+                self.added.group_topics = GroupTopics::Unknown;
+                Err(error)
+            }
             Completion::Joined(Ok(joined)) => {
                 self.on_joined(joined);
                 Ok(())
@@ -148,7 +180,10 @@ impl Consumer {
             }
             Completion::CommittedOffsets(requested, Ok(committed)) => first_error(requested.iter().map(|requested| {
                 let found = committed.get(&requested.partition).map(|found| (found.value.offset, found.leader_epoch));
-                let outcome = self.positions.on_committed(requested, found);
+                let outcome = match found {
+                    None if self.added.contains(&requested.partition) => self.positions.on_added(requested),
+                    _ => self.positions.on_committed(requested, found),
+                };
                 self.handle_partition_outcome(&requested.partition, outcome)
             })),
             Completion::CommittedOffsets(requested, Err(error)) => {
@@ -276,6 +311,7 @@ impl Consumer {
             }
         };
         self.metadata.received_at = Some(Instant::now());
+        self.added.on_metadata(&response, requested.is_none());
         if requested.is_none() {
             self.view.forget_missing(&response);
         }

@@ -1,7 +1,9 @@
 //! The producer's I/O task. It sends the accumulator's requests, handles the responses and refreshes the metadata.
 
+mod shutdown;
+
 use std::collections::{BTreeMap, VecDeque};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -40,40 +42,23 @@ type InFlightRequest = Pin<Box<dyn Future<Output = Completion> + Send>>;
 
 /// The result of a request that the sender started.
 enum Completion {
-    Produced { broker: i32, sent: Vec<(TopicPartition, Attempt)>, response: Result<ProduceResponse, ClientError> },
+    Produced { number: u64, response: Result<ProduceResponse, ClientError> },
     Metadata(Result<MetadataResponse, ClientError>),
     ProducerId(Result<InitProducerIdResponse, ClientError>),
 }
 
-/// Runs until the last producer handle is dropped.
+/// Runs until the last producer handle is dropped and every record has an outcome.
 pub(super) async fn run(shared: Arc<Shared>, owners: watch::Sender<()>) {
-    let mut sender = Sender {
-        metadata: RequestSchedule::new(shared.config.retry_backoff),
-        identity: RequestSchedule::new(shared.config.retry_backoff),
-        metadata_at: None,
-        unanswered: BTreeMap::new(),
-        leader_checked_at: None,
-        in_flight: FuturesUnordered::new(),
-        shared,
-    };
-    loop {
-        let next = sender.step();
-        tokio::select! {
-            biased;
-            () = owners.closed() => break,
-            Some(completion) = sender.in_flight.next() => sender.on_completion(completion),
-            () = sender.shared.wake.notified() => {}
-            () = tokio::time::sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {}
-        }
-    }
-    sender.shared.warn_of_discarded_records();
-    let completed = sender.shared.pending.lock().accumulator.abort(&ProduceError::Closed);
-    sender.shared.report(completed);
+    let mut sender = Sender::new(shared);
+    sender.run_until(owners.closed()).await;
+    sender.finish().await;
 }
 
 struct Sender {
     shared: Arc<Shared>,
     in_flight: FuturesUnordered<InFlightRequest>,
+    /// The Produce requests in flight, by their numbers.
+    produce_requests: BTreeMap<u64, SentBatches>,
     metadata: RequestSchedule,
     identity: RequestSchedule,
     /// When the last Metadata response arrived.
@@ -82,6 +67,11 @@ struct Sender {
     unanswered: BTreeMap<i32, VecDeque<Instant>>,
     /// When a late response last triggered a metadata refresh.
     leader_checked_at: Option<Instant>,
+}
+
+struct SentBatches {
+    broker: i32,
+    attempts: Vec<(TopicPartition, Attempt)>,
 }
 
 /// Schedules a Metadata or InitProducerId request: at most one is in flight, with a backoff between two.
@@ -118,6 +108,33 @@ impl RequestSchedule {
 }
 
 impl Sender {
+    fn new(shared: Arc<Shared>) -> Self {
+        Self {
+            metadata: RequestSchedule::new(shared.config.retry_backoff),
+            identity: RequestSchedule::new(shared.config.retry_backoff),
+            metadata_at: None,
+            unanswered: BTreeMap::new(),
+            leader_checked_at: None,
+            in_flight: FuturesUnordered::new(),
+            produce_requests: BTreeMap::new(),
+            shared,
+        }
+    }
+
+    async fn run_until(&mut self, end: impl Future<Output = ()>) {
+        let mut end = pin!(end);
+        loop {
+            let next = self.step();
+            tokio::select! {
+                biased;
+                () = &mut end => break,
+                Some(completion) = self.in_flight.next() => self.on_completion(completion),
+                () = self.shared.wake.notified() => {}
+                () = tokio::time::sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {}
+            }
+        }
+    }
+
     /// Starts all requests that are due. Returns when to run again.
     fn step(&mut self) -> Option<Instant> {
         let shared = Arc::clone(&self.shared);
@@ -200,6 +217,8 @@ impl Sender {
             }
             sent.push(((topic, partition), to_send.attempt));
         }
+        let number = self.produce_requests.last_key_value().map_or(0, |(last, _)| last + 1);
+        self.produce_requests.insert(number, SentBatches { broker, attempts: sent });
         let config = &self.shared.config;
         let timeout = config.connection.timeout;
         let version = match self.shared.transactional {
@@ -221,7 +240,7 @@ impl Sender {
                     Ok(sent_signal) => sent_signal.await.unwrap_or(Err(ClientError::Closed)),
                     Err(error) => Err(error),
                 };
-                Completion::Produced { broker, sent, response: response.map(|()| ProduceResponse::default()) }
+                Completion::Produced { number, response: response.map(|()| ProduceResponse::default()) }
             }));
             return;
         }
@@ -232,13 +251,16 @@ impl Sender {
                 Ok(response) => response.receive_throttled(|response| response.throttle_time_ms).await,
                 Err(error) => Err(error),
             };
-            Completion::Produced { broker, sent, response }
+            Completion::Produced { number, response }
         }));
     }
 
     fn on_completion(&mut self, completion: Completion) {
         match completion {
-            Completion::Produced { broker, sent, response } => self.on_produced(broker, sent, response),
+            Completion::Produced { number, response } => {
+                let request = self.produce_requests.remove(&number).expect("a request completes once");
+                self.on_produced(request, response);
+            }
             Completion::Metadata(response) => self.on_metadata(response),
             Completion::ProducerId(response) => {
                 self.identity.end();
@@ -266,8 +288,7 @@ impl Sender {
 
     fn on_produced(
         &mut self,
-        broker: i32,
-        sent: Vec<(TopicPartition, Attempt)>,
+        SentBatches { broker, attempts }: SentBatches,
         response: Result<ProduceResponse, ClientError>,
     ) {
         let acks = self.shared.config.acks;
@@ -277,7 +298,7 @@ impl Sender {
         {
             let mut pending = self.shared.pending.lock();
             pending.accumulator.request_ended(broker);
-            for (partition, attempt) in sent {
+            for (partition, attempt) in attempts {
                 let outcome = match &response {
                     Ok(_) if acks == 0 => {
                         Outcome::Written(Written { base_offset: None, log_append_time: TimestampMs::NONE })
