@@ -110,20 +110,6 @@ def test_a_wall_clock_timer_survives_the_loss_of_local_state(topics, start, tmp_
     assert [(record.key(), record.timestamp()[1]) for record in topics.read("rung")] == [(b"soon", times["soon"])]
 
 
-def test_a_dropped_producer_reports_its_unsent_records(topics, start):
-    topics.create("dropped", partitions=1)
-
-    def errors(flush):
-        program = start("workloads", workload="dropped-producer", linger_ms=60_000, flush=flush)
-        assert program.process.wait(120) == 0
-        return program.log.read_text()
-
-    assert errors("true") == ""
-    assert errors("false") == ("warning: a producer was dropped without flush() or close(); "
-                               "unacknowledged records that may be lost: 3\n")
-    assert len(topics.read("dropped")) == 3
-
-
 def test_a_consumer_returns_to_where_a_truncated_log_diverges(start, tmp_path):
     """The broker returns to a copy of its directory, and writes other records beyond the consumer's position."""
     cluster = Cluster(tmp_path / "cluster", 1, **SMALL, **SHORT_REBALANCE_DELAY)

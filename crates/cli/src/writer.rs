@@ -26,7 +26,7 @@ impl Writer {
         security: Security,
     ) -> Result<Self, TransactionError> {
         Ok(match transaction {
-            None => Self::Plain(Producer::with_security(config, security)),
+            None => Self::Plain(Producer::with_security(config, security).discard_on_drop()),
             Some(transaction) => Self::Transactional(Box::new(
                 TransactionalProducer::init_with_security(config, transaction, security).await?,
             )),

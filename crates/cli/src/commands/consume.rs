@@ -173,9 +173,11 @@ impl Consume {
             // An application's properties file names its group, whose offsets must not move.
             settings.set("enable.auto.commit", "false");
         }
-        // Also when retention deletes the next record: `latest` would skip all that remain.
+        // The client's default starts a new group at the end. Unlike `latest`, it skips no record after that.
         let is_new_only = self.group.is_some() && self.from == Place::LATEST;
-        settings.set_default("auto.offset.reset", if is_new_only { "latest" } else { "earliest" });
+        if !is_new_only {
+            settings.set_default("auto.offset.reset", "earliest");
+        }
         settings.set_default("allow.auto.create.topics", "false");
         settings.set_default("isolation.level", "read_committed");
         if self.read_committed {

@@ -56,7 +56,8 @@ pub async fn run(
         bail!("{name} is not a setting of the producer");
     }
     let waited = transfer.check_cluster(console).await?;
-    let (producer, watchdog) = (Producer::with_security(config, security), Watchdog::default());
+    let producer = Producer::with_security(config, security).discard_on_drop();
+    let watchdog = Watchdog::default();
     // Bounded by the producer's buffer.
     let (outcomes, mut results) = mpsc::unbounded_channel::<Outcome>();
     let mut written = 0_u64;

@@ -335,6 +335,7 @@ fn config(
         }
         settings.set("auto.offset.reset", "earliest");
     }
+    settings.set_default("auto.offset.reset", "latest");
     let message = |error: SettingError| Failure::Message(error.to_string());
     let protocol = GroupProtocol::from_settings(&mut settings).map_err(message)?;
     let security = Security::from_settings(&mut settings).map_err(message)?;

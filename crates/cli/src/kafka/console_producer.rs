@@ -97,7 +97,7 @@ pub async fn run(format: Option<Format>, arguments: &[String], console: &mut Con
         Some(format) => Some(Encoder::new(format, reader.topic(), &properties).await.map_err(Failure::Message)?),
         None => None,
     };
-    let producer = Producer::with_security(config, security);
+    let producer = Producer::with_security(config, security).discard_on_drop();
     let outcome = send_lines(&producer, &reader, encoder.as_ref(), options.has("sync"), console).await;
     // Deliver the records that were read before an error.
     producer.close(Duration::from_secs(3_600)).await;

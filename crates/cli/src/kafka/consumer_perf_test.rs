@@ -180,6 +180,7 @@ fn config(
         None => settings.set_default("group.id", format!("perf-consumer-{}", random::u64() % 100_000)),
     }
     settings.set_default("client.id", "perf-consumer-client");
+    settings.set_default("isolation.level", "read_uncommitted");
     settings.set("max.partition.fetch.bytes", options.value("fetch-size")?.unwrap_or("1048576"));
     settings.set("auto.offset.reset", if options.has("from-latest") { "latest" } else { "earliest" });
     let message = |error: SettingError| Failure::Message(error.to_string());

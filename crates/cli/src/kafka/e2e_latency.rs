@@ -68,13 +68,15 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     };
     let mut of_producer = settings(&[("linger.ms", "0"), ("acks", acks)])?;
     let mut of_consumer = settings(&[("fetch.max.wait.ms", "0"), ("enable.auto.commit", "false")])?;
+    of_consumer.set_default("auto.offset.reset", "latest");
+    of_consumer.set_default("isolation.level", "read_uncommitted");
     let security = Security::from_settings(&mut of_producer).map_err(failed)?;
     let config = ProducerConfig::from_settings(&mut of_producer).map_err(failed)?;
     let mut consumer = Consumer::from_settings(&mut of_consumer).map_err(failed)?;
 
     let mut admin = reach(&Target::new(bootstrap, options.value("command-config")?)?, console).await?;
     create_if_missing(&mut admin, &record.topic, console).await?;
-    let producer = Producer::with_security(config, security);
+    let producer = Producer::with_security(config, security).discard_on_drop();
     let partitions = 0..producer.partition_count(&record.topic).await.map_err(failed)?;
     let wanted = partitions.map(|index| ((record.topic.clone(), index), LATEST)).collect();
     let ends = lookup::all(admin.list_offsets(&wanted).await.map_err(failed)?).map_err(failed)?;

@@ -39,7 +39,8 @@ impl CheckedProducer {
     pub(super) fn fencing(clients: &Clients, epoch: &Epoch) -> Self {
         let (config, security) = (clients.producer.clone(), clients.producer_security.clone());
         Self {
-            producer: Producer::with_fixed_epoch(config, security, epoch.producer_id, epoch.producer_epoch),
+            producer: Producer::with_fixed_epoch(config, security, epoch.producer_id, epoch.producer_epoch)
+                .discard_on_drop(),
             failure: FirstFailure::default(),
             guard: Some(Box::new(Guard::new(epoch, clients.producers_admin()))),
         }

@@ -132,7 +132,7 @@ impl Clients {
     }
 
     pub(super) fn producer(&self) -> Producer {
-        Producer::with_security(self.producer.clone(), self.producer_security.clone())
+        Producer::with_security(self.producer.clone(), self.producer_security.clone()).discard_on_drop()
     }
 
     /// A consumer without a group.

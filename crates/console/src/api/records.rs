@@ -216,8 +216,8 @@ fn consumer(cluster: &Cluster, wanted: &Wanted, partitions: usize) -> Consumer {
         config.auto_offset_reset = OffsetReset::Earliest;
         config.fetch_max_bytes = FETCH_BYTES;
         config.max_poll_records = 2_000;
-        if !wanted.read_uncommitted {
-            config.isolation_level = IsolationLevel::ReadCommitted;
+        if wanted.read_uncommitted {
+            config.isolation_level = IsolationLevel::ReadUncommitted;
         }
         if wanted.from == Origin::Newest {
             config.fetch_max_wait = BACKWARD_WAIT;

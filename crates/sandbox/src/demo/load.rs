@@ -246,7 +246,7 @@ async fn produce(
 ) {
     settings.set("linger.ms", "1");
     let config = ProducerConfig::from_settings(&mut settings).expect("these settings are valid");
-    let producer = Producer::new(config);
+    let producer = Producer::new(config).discard_on_drop();
     let now_ms = move || millis_since(started);
     let begun = Instant::now();
     let mut next = 0_u64;

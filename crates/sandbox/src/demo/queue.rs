@@ -140,7 +140,8 @@ impl Demo<'_> {
 
 /// Returns the number of jobs, all of which the cluster has acknowledged.
 async fn submit_jobs(bootstrap: &str, is_done: &Cell<bool>) -> anyhow::Result<Job> {
-    let (producer, mut job) = (Producer::new(ProducerConfig::new(bootstrap)), 0);
+    let producer = Producer::new(ProducerConfig::new(bootstrap)).discard_on_drop();
+    let mut job = 0;
     while !is_done.get() {
         let mut sent = Vec::new();
         for _ in 0..WORKERS {

@@ -31,7 +31,7 @@ impl Writer {
     pub(super) async fn connect(config: &Config, instance_id: Uuid) -> Result<Self> {
         let (settings, security) = (config.producer.clone(), config.security.clone());
         let Some(mut transaction) = config.transaction.clone() else {
-            let producer = Producer::with_security(settings, security);
+            let producer = Producer::with_security(settings, security).discard_on_drop();
             return Ok(Self::AtLeastOnce { producer, failures: BTreeMap::new() });
         };
         transaction.transactional_id = format!("{}-{instance_id}", transaction.transactional_id);

@@ -53,16 +53,50 @@ pub async fn alarms(settings: Settings) -> anyhow::Result<()> {
     Ok(topology.run(settings).await?)
 }
 
-/// Sends three records to `dropped`, and returns without a flush unless `flush` is set.
-pub async fn dropped_producer(mut settings: Settings) -> anyhow::Result<()> {
-    let producer = Producer::from_settings(&mut settings)?;
-    for _ in 0..3 {
-        producer.produce(ProducerRecord { topic: "dropped".to_owned(), ..ProducerRecord::default() }, drop).await?;
+/// Sends three records to `topic`, and drops the producer without a flush. The producer's runtime has `workers`
+/// threads, and ends `wait.ms` later. A line of standard input precedes the drop.
+pub fn dropped_producer(mut settings: Settings) -> anyhow::Result<()> {
+    let topic = settings.take("topic").context("topic is not set")?;
+    let wait = settings.millis("wait.ms", 0)?;
+    let runtime = match settings.number("workers", 0, 0)? {
+        0 => tokio::runtime::Builder::new_current_thread().enable_all().build()?,
+        workers => tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build()?,
+    };
+    runtime.block_on(async {
+        let producer = Producer::from_settings(&mut settings)?;
+        for number in 0..3 {
+            let value = Some(number.to_string().into());
+            producer.produce(ProducerRecord { topic: topic.clone(), value, ..ProducerRecord::default() }, drop).await?;
+        }
+        println!("buffered");
+        std::io::stdin().read_line(&mut String::new())?;
+        drop(producer);
+        if !wait.is_zero() {
+            tokio::time::sleep(wait).await;
+        }
+        Ok(())
+    })
+}
+
+/// Reads `topic` in a group up to the value `last`. Logs each value, and for how many partitions it has a position.
+pub async fn member(mut settings: Settings) -> anyhow::Result<()> {
+    let topic = settings.take("topic").context("topic is not set")?;
+    let mut consumer = Consumer::from_settings(&mut settings)?;
+    consumer.subscribe([topic])?;
+    let mut positions = 0;
+    loop {
+        for record in consumer.poll(Duration::from_millis(50)).await? {
+            let value = record.value.unwrap_or_default();
+            eprintln!("value {}", String::from_utf8_lossy(&value));
+            if value == "last" {
+                return Ok(consumer.close().await?);
+            }
+        }
+        if positions != consumer.positions().len() {
+            positions = consumer.positions().len();
+            eprintln!("positions {positions}");
+        }
     }
-    if settings.flag("flush", false)? {
-        producer.flush().await;
-    }
-    Ok(())
 }
 
 /// Prints the offsets and values of `tail-0`.

@@ -27,7 +27,7 @@ pub async fn write_transfers(
     acknowledged: &RefCell<Vec<Transfer>>,
     is_done: &Cell<bool>,
 ) -> anyhow::Result<()> {
-    let producer = Producer::new(ProducerConfig::new(bootstrap));
+    let producer = Producer::new(ProducerConfig::new(bootstrap)).discard_on_drop();
     for id in (0..).take_while(|_| !is_done.get()) {
         let transfer = Transfer::new(id, random::bytes());
         producer.send(encode(TRANSFERS, &transfer.id.to_string(), &transfer)?).await?.await?;

@@ -64,7 +64,9 @@ async fn scan(context: &Context, topic: &str) -> Offsets {
 }
 
 async fn high_watermarks(context: &Context, topic: &str) -> Offsets {
-    let config = ConsumerConfig::from_settings(&mut context.settings("scanner")).expect("valid settings");
+    let mut settings = context.settings("scanner");
+    settings.set("isolation.level", "read_uncommitted");
+    let config = ConsumerConfig::from_settings(&mut settings).expect("valid settings");
     let mut consumer = Consumer::new(config);
     loop {
         match consumer.offsets(topic, vltava_client::admin::LATEST).await {
