@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use tokio_postgres::config::TargetSessionAttrs;
+use vltava_connect_api::mask::mask;
 use vltava_connect_api::{Config, ConfigError, Kind, Setting};
 
 use super::settings::{ATTEMPTS, BACKOFF, PASSWORD, TIME_ZONE, URL, USER};
@@ -82,6 +83,8 @@ pub(crate) fn apply(
     value: &str,
 ) -> Result<(), String> {
     let is_protective = PROTECTIVE_PREFIXES.iter().any(|prefix| name.to_ascii_lowercase().starts_with(prefix));
+    // A name has its value in it if the equals sign was escaped.
+    let shown = mask("", name);
     match (name, value) {
         ("options", _) => _ = config.options(value),
         ("connectTimeout", _) => match value.parse().map_err(|_| "connectTimeout must be a number of seconds")? {
@@ -95,8 +98,8 @@ pub(crate) fn apply(
         | ("readOnly", "false")
         | ("gssEncMode", "disable" | "allow" | "prefer")
         | ("channelBinding", "disable" | "prefer") => {}
-        _ if is_protective => return Err(format!("the parameter {name} is not supported")),
-        _ => settings.warn(name, "it is a property of the JDBC driver"),
+        _ if is_protective => return Err(format!("the parameter {shown} is not supported")),
+        _ => settings.warn(&shown, "it is a property of the JDBC driver"),
     }
     Ok(())
 }
