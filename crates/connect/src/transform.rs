@@ -77,6 +77,7 @@ impl Transforms {
                 return Ok(false);
             }
             step.listed_fields.check(&step.alias, &step.target.of(record).value);
+            step.listed_fields.ensure_reachable(step.target.of(record)).with_context(place)?;
             step.transform.apply(record).with_context(place)?;
         }
         Ok(true)
@@ -103,7 +104,7 @@ impl Step {
         let replaces_null = config.get(REPLACE_NULL.name).is_some() && config.flag(REPLACE_NULL.name)?;
         let replaces_captured_null = replaces_null && !config.is_defaulted(REPLACE_NULL.name);
         let target = Target { part: class.part, replaces_null, replaces_captured_null };
-        let listed_fields = ListedFields::new(&config);
+        let listed_fields = ListedFields::new(&config, config.text("type")?.contains("MaskField"));
         let transform = (class.build)(&Arguments { config, target, is_source, connector, worker })?;
         Ok(Self { alias, condition, transform, target, listed_fields })
     }
