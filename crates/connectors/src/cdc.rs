@@ -1,7 +1,7 @@
 //! Change capture for PostgreSQL, with the settings, records and offsets of Debezium's connector.
 //!
 //! The `machine` decides, and is pure. `postgres` carries out its steps, and hands rows to `records`, which converts
-//! their `values`. The `source` joins them to the worker.
+//! their `values`. `withholding` says what stays out of them. The `source` joins all this to the worker.
 //!
 //! One offset holds all its state, including that of each table.
 //!
@@ -13,6 +13,7 @@ mod records;
 mod settings;
 mod source;
 mod values;
+mod withholding;
 
 pub(crate) use records::options::placeholder;
 pub use source::ChangeSource;

@@ -24,3 +24,4 @@ mod snapshot;
 pub(crate) mod start;
 mod stream;
 mod survey;
+mod withholding;

@@ -1,6 +1,7 @@
 //! The state machine of one run: which step is next, and what the database's answers mean for the offset.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use super::backfill::{Backfill, Task};
 use super::cursor::{Bound, Cursor, Key};
@@ -203,6 +204,15 @@ impl Machine {
     pub(crate) fn record_gap(&mut self, description: &mut String) {
         *description = self.ledger.offset.record_gap(description, BTreeSet::new(), false, self.ledger.now_ms);
         self.ledger.revision += 1;
+    }
+
+    /// Takes the memory of withheld tables and columns, at the end of a batch. A restart may not see the same names.
+    pub(crate) fn on_withheld(&mut self, withheld: Arc<str>) {
+        if self.ledger.offset.withheld.as_ref() != Some(&withheld) {
+            self.ledger.offset.withheld = Some(withheld);
+            self.ledger.revision += 1;
+            self.reported.needs_commit = true;
+        }
     }
 
     /// `now_ms` counts from 1970, and never decreases.

@@ -42,6 +42,8 @@ pub(crate) struct Offset {
     pub(crate) counts: Option<Vec<(String, i64)>>,
     /// Absent before the first survey.
     pub(crate) tables: Option<SharedTables>,
+    /// The memory of withheld tables and columns, in its stored form. Absent if the offset's writer kept none.
+    pub(crate) withheld: Option<Arc<str>>,
     pub(crate) newcomers: Newcomers,
     pub(crate) sightings: Sightings,
     pub(crate) backfills: Backfills,

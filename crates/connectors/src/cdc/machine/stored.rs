@@ -18,7 +18,6 @@ use super::cursor::{Bound, Cursor};
 use super::offset::{Offset, SharedTables};
 use super::position::{Delivered, History, Lsn, MessageKind, Partial, Progress};
 use super::signal::Signal;
-use super::tables::Tables;
 
 /// A larger state of the tables is compressed.
 const MAX_PLAIN_TABLES_BYTES: usize = 1024;
@@ -60,6 +59,7 @@ struct Stored {
     vltava_snapshot_streamed: Option<String>,
     vltava_snapshot_exact: Option<bool>,
     vltava_tables: Option<String>,
+    vltava_withheld: Option<String>,
     vltava_new_tables: Option<String>,
     vltava_sightings: Option<String>,
     vltava_backfills: Option<String>,
@@ -104,7 +104,7 @@ pub(crate) fn decode(value: &Value) -> Result<Offset, OffsetError> {
             Some(stored) => (stored.delivered, stored.read_end, stored.sent_end, stored.server_start_us),
             None => (Progress::at(end).delivered, Lsn(0), Lsn(0), None),
         };
-    let tables = stored.vltava_tables.as_deref().map(decode_tables).transpose()?;
+    let tables = stored.vltava_tables.as_deref().map(|text| decode_compressed("vltava_tables", text)).transpose()?;
     Ok(Offset {
         progress: Progress { end, time_us: stored.ts_usec.unwrap_or(0), partial: stored.partial(), delivered },
         read_end,
@@ -114,6 +114,7 @@ pub(crate) fn decode(value: &Value) -> Result<Offset, OffsetError> {
         counts: field("vltava_event_counts", &stored.vltava_event_counts)?,
         tables: tables.filter(|_| history.is_some()).map(SharedTables::new),
         history,
+        withheld: stored.vltava_withheld.as_deref().map(Into::into),
         newcomers: field("vltava_new_tables", &stored.vltava_new_tables)?.unwrap_or_default(),
         sightings: field("vltava_sightings", &stored.vltava_sightings)?.unwrap_or_default(),
         backfills: field("vltava_backfills", &stored.vltava_backfills)?.unwrap_or_default(),
@@ -155,7 +156,8 @@ pub(crate) fn encode(offset: &Offset) -> Value {
         vltava_snapshot_moved: last.map(|last| &last.moved).filter(|moved| !moved.is_empty()).map(text),
         vltava_snapshot_streamed: cursor.map(|cursor| &cursor.streamed).filter(|it| !it.is_empty()).map(text),
         vltava_snapshot_exact: cursor.map(|cursor| cursor.is_exact),
-        vltava_tables: offset.tables.as_ref().map(|tables| tables.encoded(encode_tables).to_owned()),
+        vltava_tables: offset.tables.as_ref().map(|tables| tables.encoded(encode_compressed).to_owned()),
+        vltava_withheld: offset.withheld.as_deref().map(str::to_owned),
         vltava_new_tables: Some(&offset.newcomers).filter(|newcomers| !newcomers.is_empty()).map(text),
         vltava_sightings: Some(&offset.sightings).filter(|sightings| !sightings.is_empty()).map(text),
         vltava_backfills: Some(&offset.backfills).filter(|backfills| **backfills != Backfills::default()).map(text),
@@ -173,9 +175,10 @@ pub(crate) fn decode_request(value: &Value) -> Result<Option<Signal>, OffsetErro
     Signal::parse(&kind, &data).map_err(|error| malformed("the signal", error))
 }
 
-/// The size of the largest field.
+/// The size of the largest fields.
 pub(crate) fn tables_bytes(offset: &Offset) -> usize {
-    offset.tables.as_ref().map_or(0, |tables| tables.encoded(encode_tables).len())
+    let withheld = offset.withheld.as_deref().map_or(0, str::len);
+    withheld + offset.tables.as_ref().map_or(0, |tables| tables.encoded(encode_compressed).len())
 }
 
 impl Stored {
@@ -227,8 +230,8 @@ impl Stored {
     }
 }
 
-fn encode_tables(tables: &Tables) -> String {
-    let plain = text(tables);
+pub(crate) fn encode_compressed(value: &impl Serialize) -> String {
+    let plain = text(value);
     if plain.len() <= MAX_PLAIN_TABLES_BYTES {
         return plain;
     }
@@ -236,15 +239,14 @@ fn encode_tables(tables: &Tables) -> String {
     BASE64_STANDARD.encode(encoder.write_all(plain.as_bytes()).and_then(|()| encoder.finish()).expect("a vector grows"))
 }
 
-fn decode_tables(text: &str) -> Result<Tables, OffsetError> {
-    const FIELD: &str = "vltava_tables";
+pub(crate) fn decode_compressed<T: DeserializeOwned>(field: &'static str, text: &str) -> Result<T, OffsetError> {
     if text.starts_with('{') {
-        return parse(FIELD, text);
+        return parse(field, text);
     }
-    let (compressed, mut plain) = (BASE64_STANDARD.decode(text).map_err(|it| malformed(FIELD, it))?, String::new());
+    let (compressed, mut plain) = (BASE64_STANDARD.decode(text).map_err(|it| malformed(field, it))?, String::new());
     let mut decoder = DeflateDecoder::new(&compressed[..]).take(MAX_TABLES_BYTES);
-    decoder.read_to_string(&mut plain).map_err(|error| malformed(FIELD, error))?;
-    parse(FIELD, &plain)
+    decoder.read_to_string(&mut plain).map_err(|error| malformed(field, error))?;
+    parse(field, &plain)
 }
 
 fn text(value: &impl Serialize) -> String {

@@ -8,14 +8,15 @@ use vltava_connect_api::SourceBatch;
 
 use super::pgoutput::{Relation, RelationColumn};
 use super::session::Session;
-use super::{catalog, identity, server, survey};
+use super::{catalog, identity, server, survey, withholding};
 use crate::cdc::machine::Machine;
 use crate::cdc::machine::position::Lsn;
 use crate::cdc::machine::sightings::Sighting;
 use crate::cdc::machine::survey::{column_checksum, key_checksum, label_checksum, shape};
-use crate::cdc::records::definition::Definition;
+use crate::cdc::records::definition::{Column, Definition};
 use crate::cdc::records::options::Operation;
 use crate::cdc::records::table::{Table, Uniqueness, key_columns};
+use crate::cdc::withholding::rules::Treatment;
 
 #[derive(Default)]
 pub(crate) struct Descriptions {
@@ -72,10 +73,11 @@ impl Descriptions {
         let type_id = |column: &RelationColumn| survey::type_id(column.type_oid, column.modifier);
         let (name, columns) = (relation.name.to_string(), relation.columns.iter().map(|it| (&*it.name, type_id(it))));
         let shape = self.get(relation.oid)?.table.as_ref().map(|table| shape(&name, columns, table.key_names()));
-        let is_captured =
-            |column: &&RelationColumn| shape.is_some() && session.options.captures_column(&relation.name, &column.name);
-        let checksum = |column: &RelationColumn| column_checksum(&column.name, type_id(column));
-        let columns: Vec<_> = relation.columns.iter().filter(is_captured).map(checksum).collect();
+        // No survey shows an unidentified column, so the table is read again for the values that were left out.
+        let is_captured = |it: &&Column| it.treatment.is_captured() || it.treatment == Treatment::Unidentified;
+        let checksum = |it: &Column| column_checksum(&it.name, survey::type_id(it.type_oid, it.modifier));
+        let columns = self.get(relation.oid)?.table.iter().flat_map(|table| &table.definition.columns);
+        let columns: Vec<_> = columns.filter(is_captured).map(checksum).collect();
         session.machine.on_description(relation.oid, &name, shape, &columns);
         self.last = Some(relation.oid);
         if let Some(table) = &self.get(relation.oid)?.table {
@@ -104,7 +106,8 @@ impl Descriptions {
         }
         let described = self.by_oid.entry(relation.oid).or_default();
         described.has_signals = options.is_signal_table(name);
-        if !options.captures(name) {
+        if !options.may_capture(name) {
+            options.withholding.note_name(relation.oid, name);
             described.table = None;
             return Ok(());
         }
@@ -113,8 +116,12 @@ impl Descriptions {
             None => true,
         };
         let previous = described.table.as_ref().map(|table| &table.definition);
-        let (definition, has_columns) = Definition::of_relation(sql, relation, previous).await?;
+        let (mut definition, has_columns) = Definition::of_relation(sql, relation, previous).await?;
         self.unseen.remove(&relation.oid);
+        if !withholding::judge(sql, &options.withholding, relation.oid, &mut definition).await? {
+            described.table = None;
+            return Ok(());
+        }
         if !is_visible && !has_columns {
             self.unseen.insert(relation.oid, relation.clone());
             if is_full && definition.key.is_empty() {

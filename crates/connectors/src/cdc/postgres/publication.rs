@@ -13,7 +13,6 @@ use super::identity::{self, Identities};
 use super::slot::{START_OVER, Slot};
 use crate::cdc::machine::MAX_NAMED_TABLES;
 use crate::cdc::machine::survey::PublicationVersion;
-use crate::cdc::records::definition::TableName;
 use crate::cdc::records::options::{Operation, Options};
 use crate::postgres::values::names::quote;
 
@@ -102,7 +101,7 @@ impl Publication {
         batch: &mut SourceBatch,
     ) -> anyhow::Result<Vec<u32>> {
         let tables = catalog::tables(connection).await?;
-        let captured: Vec<_> = tables.iter().filter(|table| options.captures(&table.name)).collect();
+        let captured: Vec<_> = tables.iter().filter(|table| options.captures(table.oid, &table.name)).collect();
         if captured.is_empty() {
             batch.warn("no table matches the include and exclude lists; a pattern must match all of schema.table");
         }
@@ -165,7 +164,7 @@ impl Publication {
 
     fn creation(&self, all: &[Listed], wanted: &[&Listed], options: &Options, version: u32) -> anyhow::Result<String> {
         let name = escape_identifier(&self.name);
-        let signals = all.iter().filter(|it| options.is_signal_table(&it.name) && !options.captures(&it.name));
+        let signals = all.iter().filter(|it| options.is_signal_table(&it.name) && !options.captures(it.oid, &it.name));
         let list = table_list(wanted.iter().copied().chain(signals)).filter(|_| !wanted.is_empty());
         let scope = match self.mode {
             Mode::AllTables => " FOR ALL TABLES".to_owned(),
@@ -252,8 +251,9 @@ impl Publication {
                 batch.warn(format!("signals in {signals} do not arrive, because publication {name} lacks that table"));
             }
         }
-        let relatives = published_as_relatives(tables, published, |name| options.captures(name));
-        let is_silent = |table: &&Listed| !published.contains_key(&table.oid) && options.captures(&table.name);
+        let relatives = published_as_relatives(tables, published, |it| options.captures(it.oid, &it.name));
+        let is_silent =
+            |table: &&Listed| !published.contains_key(&table.oid) && options.captures(table.oid, &table.name);
         let is_sent_as_root = |table: &&Listed| relatives.contains(&table.oid) && table.ancestors.len() > 1;
         // The gap counts those that are not named here.
         for table in tables.iter().filter(is_silent).filter(|table| !is_sent_as_root(table)).take(MAX_NAMED_TABLES) {
@@ -278,9 +278,9 @@ impl Publication {
 pub(crate) fn published_as_relatives(
     tables: &[Listed],
     published: &BTreeMap<u32, Published>,
-    is_wanted: impl Fn(&TableName) -> bool,
+    is_wanted: impl Fn(&Listed) -> bool,
 ) -> BTreeSet<u32> {
-    let sent = tables.iter().filter(|table| published.contains_key(&table.oid) && is_wanted(&table.name));
+    let sent = tables.iter().filter(|table| published.contains_key(&table.oid) && is_wanted(table));
     let sent: BTreeSet<_> = sent.map(|table| table.oid).collect();
     let is_missed = |table: &&Listed| !table.is_partitioned && !table.ancestors.iter().any(|oid| sent.contains(oid));
     let incomplete: BTreeSet<_> = tables.iter().filter(is_missed).flat_map(|table| &table.ancestors).collect();

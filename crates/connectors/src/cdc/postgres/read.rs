@@ -225,6 +225,9 @@ async fn lock(
     let Some(published) = published.filter(|_| has_name) else { return Ok(None) };
     let definition =
         definition(sql, &Listed { name: name.clone(), ..listed.clone() }, Some(&published), options).await?;
+    if !options.captures(listed.oid, name) {
+        return Ok(None);
+    }
     Ok(Some((Table::new(definition, options, batch)?, from, published)))
 }
 

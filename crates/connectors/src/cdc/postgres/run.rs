@@ -97,6 +97,7 @@ impl Run {
                 }
             }
         }
+        session.machine.on_withheld(session.options.withholding.encoded());
         if let Some(checkpoint) = session.machine.checkpoint(!batch.records.is_empty()) {
             batch.offsets = session.to_offsets(session.machine.offset());
             batch.needs_commit = checkpoint == Checkpoint::Commit;
@@ -142,6 +143,9 @@ impl Run {
                 let surveyor =
                     Surveyor { options, publication: &database.publication, server_version: *server_version };
                 let survey = surveyor.attempt(sql, batch).await?;
+                if let Some(survey) = &survey {
+                    options.withholding.forget_dropped(&survey.names, survey.position, self.committed);
+                }
                 session.machine.on_survey(survey, self.clock.now_ms());
             }
             Step::ListWriters(table) => session.machine.on_writers(server::writers(&mut session.sql, table).await?),

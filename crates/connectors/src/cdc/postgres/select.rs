@@ -6,6 +6,7 @@ use super::catalog::Listed;
 use super::connection::Connection;
 use super::order::Order;
 use super::publication::Published;
+use super::withholding;
 use crate::cdc::records::definition::{Definition, TableName};
 use crate::cdc::records::options::Options;
 use crate::cdc::records::table::key_columns;
@@ -19,9 +20,10 @@ pub(crate) async fn definition(
     options: &Options,
 ) -> anyhow::Result<Definition> {
     let mut definition = Definition::read(connection, table.oid, table.name.clone()).await?;
+    withholding::judge(connection, &options.withholding, table.oid, &mut definition).await?;
     definition.keep_published(|column| published.is_none_or(|it| it.sends(&column.name, column.is_generated)));
     let keys = [key_columns(&definition, options), definition.row_identity.clone()].concat();
-    definition.columns.retain(|it| keys.contains(&it.name) || options.captures_column(&table.name, &it.name));
+    definition.columns.retain(|it| keys.contains(&it.name) || it.treatment.is_captured());
     Ok(definition)
 }
 

@@ -78,10 +78,10 @@ impl Snapshot {
         let mut tables = catalog::tables(&mut connection).await?;
         if options.policy.snapshot_mode != SnapshotMode::InitialOnly {
             // Their rows are read under the names that their changes have.
-            let relatives = published_as_relatives(&tables, &published, |name| options.snapshots(name));
+            let relatives = published_as_relatives(&tables, &published, |it| options.snapshots(it.oid, &it.name));
             tables.retain(|it| !relatives.contains(&it.oid) || options.queries.contains_key(&it.name.to_string()));
         }
-        tables.retain(|table| table.oid >= cursor.table && options.snapshots(&table.name));
+        tables.retain(|table| table.oid >= cursor.table && options.snapshots(table.oid, &table.name));
         let mut first = None;
         if let Some(table) = tables.first().filter(|table| table.oid == cursor.table) {
             let definition = definition(&mut connection, table, published.get(&table.oid), options).await?;
@@ -222,6 +222,10 @@ impl Snapshot {
     async fn start_table(&mut self, session: &mut Session, batch: &mut SourceBatch) -> anyhow::Result<()> {
         let listed = self.tables.pop_front().expect("a table is left");
         let (options, published, name) = (&session.options, self.published.get(&listed.oid), &listed.name);
+        // The stream may have shown it under an excluded name since the list was made.
+        if !options.captures(listed.oid, name) {
+            return Ok(());
+        }
         tracing::info!("the snapshot reads table {name}");
         let mut definition = definition(&mut self.connection, &listed, published, options).await?;
         let relation = relation(name, listed.is_partitioned);

@@ -21,6 +21,7 @@ use super::session::{Database, Session};
 use super::slot::{self, START_OVER};
 use super::snapshot::Snapshot;
 use super::survey::Surveyor;
+use super::withholding;
 use crate::cdc::machine::offset::Offset;
 use crate::cdc::machine::position::Lsn;
 use crate::cdc::machine::signal::Signal;
@@ -71,15 +72,18 @@ impl Request {
         let mut opening =
             Opening { options: &options, database: &database, waits: &waits, sql: &mut sql, server_version };
         let (plan, (opened, snapshot), watchdog) = if policy.snapshot_mode == SnapshotMode::InitialOnly {
+            withholding::start(opening.sql, &options.withholding, stored.as_ref(), None).await?;
             let plan = Plan::without_slot(stored);
-            let opened = opening.without_slot(&plan).await?;
+            let opened = opening.without_slot(&plan, batch).await?;
             (plan, opened, None)
         } else {
-            let (decision, replication, slot) = opening.decide(stored).await?;
+            let (decision, replication, slot) = opening.decide(stored.clone()).await?;
             let mut plan = match decision {
                 Decision::Run(plan) => plan,
                 Decision::Record(offset) => return Ok(Started::Lost(Box::new(offset))),
             };
+            withholding::start(opening.sql, &options.withholding, stored.as_ref(), plan.offset.history.as_ref())
+                .await?;
             plan.offset.signals.extend(signals);
             let opened = opening.with_slot(&plan, replication, slot, batch).await?;
             (plan, opened, Some(start_watchdog(database.endpoint.connect(Protocol::Sql).await?)))
@@ -94,11 +98,17 @@ impl Request {
 
 impl Opening<'_> {
     /// `initial_only` needs neither logical decoding nor the right to replicate.
-    async fn without_slot(&mut self, plan: &Plan) -> anyhow::Result<(Opened, Option<Snapshot>)> {
+    async fn without_slot(
+        &mut self,
+        plan: &Plan,
+        batch: &mut SourceBatch,
+    ) -> anyhow::Result<(Opened, Option<Snapshot>)> {
         let position = if plan.continues { plan.offset.progress.end } else { server::flushed_end(self.sql).await? };
         let mut connection = None;
         if plan.offset.cursor.is_some() {
-            connection.insert(self.database.endpoint.connect(Protocol::Sql).await?).execute(BEGIN_SNAPSHOT).await?;
+            let connection = connection.insert(self.database.endpoint.connect(Protocol::Sql).await?);
+            connection.execute(BEGIN_SNAPSHOT).await?;
+            withholding::survey(connection, &self.options.withholding, batch).await?;
         }
         self.opened(plan, connection, position, None, Vec::new()).await
     }

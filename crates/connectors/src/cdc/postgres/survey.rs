@@ -9,7 +9,7 @@ use super::catalog::{self, Listed};
 use super::connection::{BEGIN_SNAPSHOT, Connection, LOCK_NOT_AVAILABLE, ServerError, YIELD_LOCKS};
 use super::order::INTEGER_OIDS;
 use super::publication::{Existing, Publication, Published, published_as_relatives};
-use super::{identity, server};
+use super::{identity, server, withholding};
 use crate::cdc::machine::position::Lsn;
 use crate::cdc::machine::start::SnapshotMode;
 use crate::cdc::machine::survey::{
@@ -134,6 +134,7 @@ impl Surveyor<'_> {
                  name the standbys: ALTER SYSTEM SET synchronous_standby_names = '...'; SELECT pg_reload_conf();",
             );
         }
+        withholding::survey(connection, &self.options.withholding, batch).await?;
         let (tables, published) =
             (catalog::tables(connection).await?, self.publication.published(connection, None).await?);
         let existing = self.publication.existing(connection, self.server_version).await?.unwrap_or_default();
@@ -144,9 +145,9 @@ impl Surveyor<'_> {
         for (oid, placement) in &placements {
             lineage(&placements, *oid).for_each(|table| parts.entry(table.part.id).or_default().push(placement.part));
         }
-        let is_captured = |table: &&Listed| self.options.captures(&table.name);
+        let is_captured = |table: &&Listed| self.options.captures(table.oid, &table.name);
         let names: BTreeMap<_, _> = tables.iter().filter(is_captured).map(|table| (table.oid, &table.name)).collect();
-        let relatives = published_as_relatives(&tables, &published, |name| self.options.captures(name));
+        let relatives = published_as_relatives(&tables, &published, |it| self.options.captures(it.oid, &it.name));
         let mut captured = BTreeMap::new();
         for details in details(connection, names.keys()).await? {
             let (oid, published) = (details.oid, published.get(&details.oid));
@@ -192,7 +193,7 @@ impl Surveyor<'_> {
     fn observe(
         self,
         name: &TableName,
-        Details { last_column, toast, key, identity, columns, .. }: Details,
+        Details { oid, last_column, toast, key, identity, columns }: Details,
         published: Option<&Published>,
         batch: &mut SourceBatch,
     ) -> ObservedTable {
@@ -201,20 +202,20 @@ impl Surveyor<'_> {
         let last_dropped_column = (1..=last_column).rfind(is_dropped).unwrap_or(0);
         let is_sent = |column: &Attribute| published.is_none_or(|it| it.sends(&column.name, column.is_generated));
         let (sent, withheld): (Vec<_>, Vec<_>) = columns.into_iter().partition(is_sent);
-        for column in withheld.iter().filter(|it| it.is_generated && options.captures_column(name, &it.name)) {
+        let is_wanted = |it: &Attribute| options.withholding.captures_column(oid, name, it.number, &it.name);
+        for column in withheld.iter().filter(|it| it.is_generated && is_wanted(it)) {
             batch.warn(format!("column {name}.{} is left out, because it is generated and not published", column.name));
         }
         let key = options.key_columns(name, sent.iter().map(|column| &column.name), &key);
         let number = |name: &String| sent.iter().chain(&withheld).find(|it| it.name == *name).map(|it| it.number);
         let readability = match options.policy.snapshot_mode {
-            _ if !options.snapshots(name) => Readability::Excluded,
+            _ if !options.snapshots(oid, name) => Readability::Excluded,
             SnapshotMode::NoData => Readability::Excluded,
             _ if options.queries.contains_key(&name.to_string()) => Readability::OwnQuery,
             _ if key.is_empty() || options.is_outbox(sent.iter().map(|column| &column.name)) => Readability::Once,
             _ => Readability::Repeatable,
         };
-        let is_captured =
-            |column: &&Attribute| key.contains(&column.name) || options.captures_column(name, &column.name);
+        let is_captured = |column: &&Attribute| key.contains(&column.name) || is_wanted(column);
         let add_version = |checksum, column: &Attribute| crc32c::crc32c_append(checksum, &column.version.to_be_bytes());
         let altered = || sent.iter().filter(|column| column.version != 0);
         let column = |column: &Attribute| ObservedColumn {

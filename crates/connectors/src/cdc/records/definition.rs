@@ -3,10 +3,11 @@
 use std::fmt;
 
 use postgres_protocol::escape::escape_identifier;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use crate::cdc::machine::MAX_NAMED_TABLES;
 use crate::cdc::values::types::Types;
+use crate::cdc::withholding::rules::Treatment;
 
 #[derive(Clone, PartialEq)]
 pub(crate) struct Definition {
@@ -35,6 +36,9 @@ pub(crate) struct Column {
     pub(crate) default: Option<String>,
     /// The type and the collation, as they follow `::`.
     pub(crate) cast: String,
+    /// The column is excluded until the rules have been asked.
+    #[serde(skip)]
+    pub(crate) treatment: Treatment,
 }
 
 #[derive(Clone, PartialEq, Deserialize)]
@@ -49,7 +53,7 @@ pub(crate) struct Index {
     pub(crate) columns: Vec<String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct TableName {
     pub(crate) schema: String,
     pub(crate) name: String,

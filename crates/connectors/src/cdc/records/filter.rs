@@ -29,16 +29,23 @@ impl Patterns {
 
 impl Filter {
     pub(crate) fn new(config: &Config, subject: &str) -> Result<Self, ConfigError> {
-        let (include, exclude) = (format!("{subject}.include.list"), format!("{subject}.exclude.list"));
-        let includes = config.get(&include).is_some();
-        if includes && config.get(&exclude).is_some() {
-            return Err(config.invalid(&exclude, format!("{include} is set too; use only one of them")));
-        }
-        Ok(Self { patterns: Patterns::new(config, if includes { &include } else { &exclude })?, includes })
+        let (name, includes) = chosen_list(config, subject)?;
+        Ok(Self { patterns: Patterns::new(config, &name)?, includes })
     }
 
     pub(crate) fn allows(&self, name: &str) -> bool {
         self.patterns.matches(name) == self.includes
+    }
+}
+
+/// The name of the list that selects `subject`, and whether that is the include list.
+pub(crate) fn chosen_list(config: &Config, subject: &str) -> Result<(String, bool), ConfigError> {
+    let include = format!("{subject}.include.list");
+    let exclude = format!("{subject}.exclude.list");
+    match (config.get(&include), config.get(&exclude)) {
+        (Some(_), Some(_)) => Err(config.invalid(&exclude, format!("{include} is set too; use only one of them"))),
+        (Some(_), None) => Ok((include, true)),
+        (None, _) => Ok((exclude, false)),
     }
 }
 
@@ -48,7 +55,7 @@ pub(crate) fn pattern(config: &Config, name: &str, text: &str) -> Result<Pattern
 }
 
 /// Splits at the commas that are neither escaped nor in brackets.
-fn split(text: &str) -> Vec<&str> {
+pub(crate) fn split(text: &str) -> Vec<&str> {
     let (mut depth, mut is_escaped) = (0_u32, false);
     let is_separator = |character| {
         match character {

@@ -11,11 +11,10 @@ use super::filter::{Filter, Patterns, pattern};
 use super::naming::Naming;
 use crate::cdc::machine::start::{Policy, SnapshotMode};
 use crate::cdc::values::types::Modes;
+use crate::cdc::withholding::Withholding;
+use crate::cdc::withholding::rules::Rules;
 use crate::hex::from_hex;
 use crate::postgres::values::names::MOVED_ROWS_TABLE;
-
-/// The most asterisks of a mask.
-const MAX_MASK_CHARACTERS: usize = 65_536;
 
 pub(crate) struct Options {
     pub(crate) database: String,
@@ -49,14 +48,11 @@ pub(crate) struct Options {
     outbox_fields: Vec<[String; 2]>,
     pub(crate) heartbeat_interval: Option<Duration>,
     pub(crate) heartbeat_query: Option<String>,
-    schemas: Filter,
-    tables: Filter,
-    columns: Filter,
+    pub(crate) withholding: Withholding,
     snapshot_tables: Patterns,
     propagated_columns: Patterns,
     propagated_types: Patterns,
     key_columns: Vec<Pattern>,
-    masks: Vec<(Mask, Patterns)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -66,13 +62,6 @@ pub(crate) enum Operation {
     Update,
     Delete,
     Truncate,
-}
-
-/// Hides all or the end of a column's values. The number counts characters.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Mask {
-    Asterisks(usize),
-    Truncate(usize),
 }
 
 impl Operation {
@@ -146,14 +135,11 @@ impl Options {
             outbox_fields: outbox_fields(config),
             heartbeat_interval,
             heartbeat_query,
-            schemas: Filter::new(config, "schema")?,
-            tables: Filter::new(config, "table")?,
-            columns: Filter::new(config, "column")?,
+            withholding: Withholding::new(Rules::new(config)?),
             snapshot_tables: Patterns::new(config, "snapshot.include.collection.list")?,
             propagated_columns: Patterns::new(config, "column.propagate.source.type")?,
             propagated_types: Patterns::new(config, "datatype.propagate.source.type")?,
             key_columns: key_columns(config)?,
-            masks: masks(config)?,
         })
     }
 
@@ -166,20 +152,18 @@ impl Options {
         self.signal_tables.contains(&table.to_string())
     }
 
-    /// The tables of PostGIS and of the sink are never captured.
-    pub(crate) fn captures(&self, table: &TableName) -> bool {
-        table.name != "spatial_ref_sys"
-            && table.name != MOVED_ROWS_TABLE
-            && self.schemas.allows(&table.schema)
-            && self.tables.allows(&table.to_string())
+    pub(crate) fn captures(&self, oid: u32, table: &TableName) -> bool {
+        self.may_capture(table) && self.withholding.captures(oid, table)
     }
 
-    pub(crate) fn snapshots(&self, table: &TableName) -> bool {
-        self.captures(table) && (self.snapshot_tables.is_empty() || self.snapshot_tables.matches(&table.to_string()))
+    /// By its name alone. The tables of PostGIS and of the sink are never captured.
+    pub(crate) fn may_capture(&self, table: &TableName) -> bool {
+        table.name != "spatial_ref_sys" && table.name != MOVED_ROWS_TABLE && self.withholding.rules.allow(table)
     }
 
-    pub(crate) fn captures_column(&self, table: &TableName, column: &str) -> bool {
-        self.columns.allows(&format!("{table}.{column}"))
+    pub(crate) fn snapshots(&self, oid: u32, table: &TableName) -> bool {
+        self.captures(oid, table)
+            && (self.snapshot_tables.is_empty() || self.snapshot_tables.matches(&table.to_string()))
     }
 
     pub(crate) fn propagates_type(&self, table: &TableName, column: &str, type_name: &str) -> bool {
@@ -198,11 +182,6 @@ impl Options {
         let mut chosen: Vec<_> = columns.filter_map(|column| Some((rank(column)?, column))).collect();
         chosen.sort_by_key(|(rank, _)| *rank);
         if chosen.is_empty() { own.to_vec() } else { chosen.into_iter().map(|(_, name)| name.clone()).collect() }
-    }
-
-    pub(crate) fn mask(&self, table: &TableName, column: &str) -> Option<Mask> {
-        let name = format!("{table}.{column}");
-        self.masks.iter().filter(|(_, columns)| columns.matches(&name)).map(|(mask, _)| *mask).min()
     }
 }
 
@@ -242,19 +221,6 @@ fn key_columns(config: &Config) -> Result<Vec<Pattern>, ConfigError> {
         }
     }
     Ok(patterns)
-}
-
-fn masks(config: &Config) -> Result<Vec<(Mask, Patterns)>, ConfigError> {
-    let mask = |name: &String| {
-        let length = |prefix| name.strip_prefix(prefix)?.strip_suffix(".chars")?.parse::<usize>().ok();
-        let asterisks = length("column.mask.with.").filter(|count| *count <= MAX_MASK_CHARACTERS).map(Mask::Asterisks);
-        let mask = asterisks.or_else(|| length("column.truncate.to.").map(Mask::Truncate)).ok_or_else(|| {
-            config.invalid(name, "not supported; use column.mask.with.N.chars or column.truncate.to.N.chars")
-        })?;
-        Ok((mask, Patterns::new(config, name)?))
-    };
-    let is_mask = |name: &&String| name.starts_with("column.mask.") || name.starts_with("column.truncate.");
-    config.values().keys().filter(is_mask).map(mask).collect()
 }
 
 fn outbox_fields(config: &Config) -> Vec<[String; 2]> {

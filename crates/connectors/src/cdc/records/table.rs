@@ -9,13 +9,14 @@ use vltava_connect_api::{Data, Field, Fields, Schema, SourceBatch, Type, Value, 
 
 use super::definition::{Column, Definition, identity_statements};
 use super::envelope::envelope_schema;
-use super::options::{Mask, Options};
+use super::options::Options;
 use super::row::Cell;
 use super::source_type;
 use crate::cdc::values::defaults::default;
 use crate::cdc::values::schemas::fill;
 use crate::cdc::values::temporal::Temporal;
 use crate::cdc::values::types::Codec;
+use crate::cdc::withholding::rules::{Mask, Treatment};
 
 const PAST_PLACEHOLDER: &str = "That helps only later changes. To pass this one, list the column in \
     column.exclude.list, set decimal.handling.mode=string for decimals, or set \
@@ -83,10 +84,10 @@ impl Table {
         let schema_name = |suffix| options.naming.schema(&format!("{topic}.{suffix}"));
         let mut members = Vec::new();
         for (position, column) in definition.columns.iter().enumerate() {
-            if !options.captures_column(name, &column.name) {
+            if !column.treatment.is_captured() {
                 continue;
             }
-            match Member::new(&definition, position, options.mask(name, &column.name), options) {
+            match Member::new(&definition, position, column.treatment.mask(), options) {
                 Some(Member { mask: Some(Mask::Asterisks(_)), schema, .. }) if schema.kind != Type::String => {
                     bail!("column {name}.{} is not text, and cannot be masked; use column.exclude.list", column.name)
                 }
@@ -98,6 +99,7 @@ impl Table {
             }
         }
         let key_member = |column: &String| {
+            ensure_key_is_not_withheld(&definition, column, &members, options)?;
             let position = definition.position(column).with_context(|| {
                 format!(
                     "key column {name}.{column} is not published: it is generated, or not in the publication's list"
@@ -308,6 +310,36 @@ pub(crate) fn key_columns(definition: &Definition, options: &Options) -> Vec<Str
     options.key_columns(&definition.name, definition.columns.iter().map(|column| &column.name), &definition.key)
 }
 
+/// A key has its columns' whole values, since a target could not tell rows apart otherwise.
+fn ensure_key_is_not_withheld(
+    definition: &Definition,
+    column: &String,
+    members: &[Member],
+    options: &Options,
+) -> anyhow::Result<()> {
+    let Some(position) = definition.position(column) else { return Ok(()) };
+    let name = &definition.name;
+    let is_withheld = match definition.columns[position].treatment {
+        Treatment::Published => false,
+        Treatment::Omitted if options.key_columns(name, [column].into_iter(), &[]).is_empty() => bail!(
+            "column.include.list leaves out key column {name}.{column}; add it, or name it in message.key.columns to \
+             publish it only in the key"
+        ),
+        Treatment::Omitted => false,
+        Treatment::Masked(Mask::Truncate(length)) => members.iter().any(|member| {
+            let fits = matches!(member.codec, Codec::Characters(longest) if longest <= length);
+            member.position == position && !fits && matches!(member.schema.kind, Type::String | Type::Bytes)
+        }),
+        Treatment::Excluded | Treatment::Unidentified | Treatment::Masked(Mask::Asterisks(_)) => true,
+    };
+    if is_withheld {
+        bail!(
+            "key column {name}.{column} is excluded or masked, and a key would reveal it; change the rule that matches it"
+        );
+    }
+    Ok(())
+}
+
 impl Uniqueness {
     fn of(definition: &Definition, key: &[String]) -> Self {
         let identity = &definition.row_identity;
@@ -380,6 +412,12 @@ impl Member {
         schema.optional |= !column.is_required;
         let type_name = definition.types.get(&column.type_oid).map_or("", |found| &found.name);
         schema.default = column.default.as_ref().and_then(|expression| default(type_name, expression, &codec, &schema));
+        // Rows that were given no value have the default.
+        schema.default = schema.default.take().map(|default| match mask {
+            Some(Mask::Asterisks(count)) => Value::String("*".repeat(count)),
+            Some(Mask::Truncate(length)) => truncate(default, length),
+            None => default,
+        });
         let schema = match (mask, &codec) {
             (Some(Mask::Asterisks(_)), _) => schema.with_parameter("masked", true),
             (Some(Mask::Truncate(length)), Codec::Characters(longest)) if *longest <= length => schema,

@@ -1,0 +1,104 @@
+//! Reads from the catalog what decides whether a table or a column is withheld.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use vltava_connect_api::SourceBatch;
+
+use super::connection::Connection;
+use crate::cdc::machine::offset::Offset;
+use crate::cdc::machine::position::History;
+use crate::cdc::records::definition::Definition;
+use crate::cdc::withholding::rules::Treatment;
+use crate::cdc::withholding::{CatalogTable, Past, Withholding};
+
+#[derive(Deserialize)]
+struct Schema {
+    name: String,
+}
+
+/// Fails if a rule has never matched. `history` is the server's, if the run reads its log.
+pub(crate) async fn start(
+    connection: &mut Connection,
+    withholding: &Withholding,
+    stored: Option<&Offset>,
+    history: Option<&History>,
+) -> anyhow::Result<()> {
+    if withholding.rules.is_empty() {
+        return Ok(());
+    }
+    let past = stored.map_or(Past::None, |stored| match stored.withheld.clone() {
+        Some(encoded) => {
+            let is_same_database = stored.history.as_ref().zip(history).is_none_or(|(a, b)| a.database == b.database);
+            Past::Recorded { encoded, is_same_database }
+        }
+        None => Past::Unrecorded(stored.tables().map(|tables| tables.by_id.keys().copied().collect())),
+    });
+    let schemas: Vec<Schema> = connection.query("SELECT nspname AS name FROM pg_namespace").await?;
+    let schemas: Vec<_> = schemas.into_iter().map(|schema| schema.name).collect();
+    Ok(withholding.start(&past, &schemas, &tables(connection, withholding, "true").await?)?)
+}
+
+/// Must precede the use of all tables that the connection's transaction sees.
+pub(crate) async fn survey(
+    connection: &mut Connection,
+    withholding: &Withholding,
+    batch: &mut SourceBatch,
+) -> anyhow::Result<()> {
+    if !withholding.rules.is_empty() {
+        let tables = tables(connection, withholding, "true").await?;
+        withholding.survey(&tables).into_iter().for_each(|warning| batch.warn(warning));
+    }
+    Ok(())
+}
+
+/// Gives the columns their treatments. Returns false if the whole table is withheld, and so is each column.
+pub(crate) async fn judge(
+    connection: &mut Connection,
+    withholding: &Withholding,
+    oid: u32,
+    definition: &mut Definition,
+) -> anyhow::Result<bool> {
+    if withholding.rules.is_empty() {
+        definition.columns.iter_mut().for_each(|column| column.treatment = Treatment::Published);
+        return Ok(true);
+    }
+    let condition = format!(
+        "c.oid = ANY (ARRAY(WITH RECURSIVE lineage(oid) AS (SELECT {oid}::oid UNION SELECT inhparent FROM lineage \
+            JOIN pg_inherits ON inhrelid = lineage.oid JOIN pg_class p ON p.oid = inhrelid WHERE p.relispartition) \
+        SELECT oid FROM lineage))"
+    );
+    let lineage = tables(connection, withholding, &condition).await?;
+    let names: Vec<_> = definition.columns.iter().map(|column| column.name.as_str()).collect();
+    let treatments = withholding.judge(oid, &definition.name, &names, &lineage);
+    for (place, column) in definition.columns.iter_mut().enumerate() {
+        column.treatment = treatments.as_ref().map_or(Treatment::Excluded, |treatments| treatments[place]);
+    }
+    Ok(treatments.is_some())
+}
+
+/// Partitions follow their parents.
+async fn tables(
+    connection: &mut Connection,
+    withholding: &Withholding,
+    condition: &str,
+) -> anyhow::Result<Vec<CatalogTable>> {
+    let needs_columns = withholding.rules.concern_columns();
+    // Through JSON, because older servers lack column lists.
+    let query = format!(
+        "SELECT c.oid::int8, nspname AS schema, relname AS name, relkind = 'p' AS is_partitioned, \
+            (SELECT inhparent::int8 FROM pg_inherits WHERE inhrelid = c.oid AND relispartition) AS parent, \
+            ARRAY(SELECT json_build_object('number', attnum, 'name', CASE WHEN NOT attisdropped THEN attname END, \
+                'is_always_sent', NOT attisdropped AND attgenerated = '' AND c.oid NOT IN \
+                    (SELECT prrelid FROM pg_publication_rel r WHERE to_jsonb(r) ->> 'prattrs' IS NOT NULL)) \
+                FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND ({needs_columns} OR relkind = 'p') \
+                ORDER BY attnum) AS columns \
+        FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace \
+        WHERE relkind IN ('r', 'p') AND relpersistence <> 't' AND nspname NOT IN ('pg_catalog', 'information_schema') \
+            AND {condition}"
+    );
+    let mut tables: Vec<CatalogTable> = connection.query(&query).await?;
+    let parents: BTreeMap<_, _> = tables.iter().filter_map(|table| Some((table.oid, table.parent?))).collect();
+    tables.sort_by_cached_key(|table| std::iter::successors(table.parent, |oid| parents.get(oid).copied()).count());
+    Ok(tables)
+}
