@@ -61,11 +61,13 @@ def test_records_that_no_topic_accepts_stop_the_instance_or_become_dead_letters(
     program.stop()
     results = {record.key().decode(): json.loads(record.value()) for record in topics.read(f"{name}-out")}
     assert results == {"nan": [1.5, 2.5], "large": [1, 3], "floats": floats}
+    late_offset = str(len(readings) - 1).encode()
     letters = [(record.value(), dict(record.headers())) for record in topics.read(f"{name}-dead")]
-    assert [headers.get("__streams.errors.offset") for _, headers in letters] == [b"1", b"2", b"4", None]
+    assert [headers.get("__streams.errors.offset") for _, headers in letters] == [b"1", b"2", b"4", None, late_offset]
     assert [value.decode() for value, _ in letters[:3]] == [readings[offset][1] for offset in (1, 2, 4)]
     assert json.loads(letters[3][0]) == [[number, ""] for number in floats * 3]
-    causes = [b"NaN", b"message.timestamp.after.max.ms is 3600000", b"max.request.size", b"max.message.bytes is 5000"]
+    causes = [b"NaN", b"message.timestamp.after.max.ms is 3600000", b"max.request.size", b"max.message.bytes is 5000",
+              b"is too late for readings"]
     for cause, (_, headers) in zip(causes, letters, strict=True):
         assert cause in headers["__streams.errors.message"]
     assert (f"warning: records that arrived after their grace period: 1; the first is the record of topic {name}-in, "

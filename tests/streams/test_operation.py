@@ -44,8 +44,11 @@ def test_word_count_stops_at_a_bad_record_sets_it_aside_and_reprocesses_after_a_
     [dead] = topics.read("dead")
     assert (dead.value(), dict(dead.headers())["__streams.errors.offset"]) == (b"\xff\xfe", b"1")
     bootstrap = topics.cluster.bootstrap
-    earliest = [binary(), "kafka-get-offsets", "--bootstrap-server", bootstrap, "--time", "earliest", "--topic"]
-    wait_for("the purge", lambda: run(*earliest, "word-count-counts-repartition").stdout.endswith(":0:8\n"), timeout=60)
+    offsets = [binary(), "kafka-get-offsets", "--bootstrap-server", bootstrap, "--topic",
+               "word-count-counts-repartition", "--time"]
+    end = run(*offsets, "latest").stdout
+    assert int(end.rpartition(":")[2]) > 8, "eight words, and the markers of their transactions"
+    wait_for("the purge", lambda: run(*offsets, "earliest").stdout == end, timeout=60)
 
     reset = [binary(), "streams", "reset", "-b", bootstrap, "--timeout", "60", "word-count"]
     assert "word-count is still active" in run(*reset, "--execute").stderr

@@ -7,6 +7,7 @@ event-time order, so no record may be late.
 import json
 import random
 import shutil
+import signal
 import subprocess
 import time
 from collections import Counter
@@ -123,6 +124,10 @@ def results_in_driver(plan, rounds):
     return {topic: plan.final(topic, pairs) for topic, pairs in json.loads(printed).items()}
 
 
+def results(topics, plan, topic):
+    return plan.final(topic, [(record.key().decode(), record.value().decode()) for record in topics.read(topic)])
+
+
 class Run:
     """One instance of a plan, which is started again when it has exited."""
 
@@ -134,8 +139,8 @@ class Run:
     def restart(self):
         # A static member replaces its predecessor without waiting for the session timeout.
         exit_after = {"exit.after": self.exits.pop()} if self.exits else {}
-        self.programs.append(self.start("workloads", workload="pipeline", group_instance_id="only",
-                                        **self.plan.settings(), **self.settings, **exit_after))
+        settings = {"group_instance_id": "only", **self.plan.settings(), **self.settings, **exit_after}
+        self.programs.append(self.start("workloads", workload="pipeline", **settings))
 
     def supervise(self):
         if self.programs[-1].process.poll() == EXITED:
@@ -197,9 +202,8 @@ def check(topics, start, tmp_path, plan, rng, records, is_live, is_exactly_once,
     assert len(run.programs) == 1 + (restarts if is_exactly_once else min(restarts, 1))
     assert not any("grace period" in program.log.read_text() for program in run.programs)
     for topic, expected in results_in_driver(plan, rounds).items():
-        actual = plan.final(topic, [(record.key().decode(), record.value().decode()) for record in topics.read(topic)])
         assert len(expected) > 10 or topic.endswith("-dead")
-        assert actual == expected, topic
+        assert results(topics, plan, topic) == expected, topic
 
 
 @pytest.fixture(scope="module")
@@ -224,6 +228,40 @@ def test_an_ordered_backlog_is_not_late_after_two_repartitions(topics, start, tm
     # Full batches are sent at once and the last of each partition lingers, so the partitions fall behind each other.
     check(topics, start, tmp_path, plan, random.Random(0), records, is_live=False, is_exactly_once=is_exactly_once,
           restarts=0, batch_size=4096, linger_ms=500, commit_interval_ms=500)
+
+
+@pytest.mark.long(except_ids=["exactly_once_v2"])
+@pytest.mark.parametrize("guarantee", ["exactly_once_v2", "at_least_once"])
+def test_a_backlog_is_not_late_when_one_instance_is_ahead_of_another(topics, start, tmp_path, guarantee):
+    plan = Plan(f"ahead-{guarantee}")
+    plan.add("source", topic=plan.topic("stream"))
+    plan.add("key_by", second=True)
+    plan.add("windows", size=10, advance=10)
+    plan.add("sessions")
+    rounds = draw_input(plan, random.Random(0), 2_000)
+    [stream] = plan.topics["stream"]
+    topics.create(stream, *plan.outputs(), partitions=4)
+    fast, slow = (Run(topics, start, plan, [], state_dir=tmp_path / name, group_instance_id=name,
+                      heartbeat_interval_ms=100, processing_guarantee=guarantee) for name in ("fast", "slow"))
+
+    def is_shared():
+        [group] = topics.admin.describe_consumer_groups([plan.name]).values()
+        return [len(member.assignment.topic_partitions) for member in group.result(60).members] == [6, 6]
+
+    wait_for("both instances", is_shared, timeout=120)
+    wait_for("the first commits", lambda: len(topics.cluster.committed(plan.name)) == 12, timeout=120)
+    for run in (fast, slow):
+        run.programs[0].process.send_signal(signal.SIGSTOP)
+    topics.write(stream, [{"key": key, "value": value, "timestamp": timestamp}
+                          for events in rounds for _, key, value, timestamp in events])
+    fast.programs[0].process.send_signal(signal.SIGCONT)
+    wait_for("a head start", lambda: topics.committed(plan.name)[stream] > 400, timeout=120)
+    slow.programs[0].process.send_signal(signal.SIGCONT)
+
+    expected = results_in_driver(plan, rounds)
+    fast.wait_until_processed()
+    assert not any("grace period" in run.programs[0].log.read_text() for run in (fast, slow))
+    wait_for("the results", lambda: {topic: results(topics, plan, topic) for topic in expected} == expected, 120)
 
 
 @pytest.mark.long(except_ids=["0"])

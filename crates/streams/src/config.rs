@@ -10,6 +10,10 @@ use vltava_client::{
 
 const MIB: usize = 1024 * 1024;
 
+/// The last remedy for everything that prevents exactly-once processing.
+pub(crate) const OR_AT_LEAST_ONCE: &str =
+    "or set processing.guarantee=at_least_once, which can count records twice after a crash";
+
 /// Client settings on which the processing guarantees depend.
 const RESERVED: &[&str] = &[
     "acks",
@@ -41,7 +45,7 @@ pub fn settings_from_args(application_id: &str) -> Settings {
 pub(crate) struct Processing {
     pub(crate) application_id: String,
     pub(crate) dead_letter_topic: Option<String>,
-    pub(crate) dead_letters_late_records: bool,
+    pub(crate) keeps_late_records: bool,
     pub(crate) checks_partitioner: bool,
     pub(crate) max_request_size: usize,
 }
@@ -78,14 +82,10 @@ impl Processing {
             return Err(SettingError::Invalid { name: "application.id".to_owned(), value: application_id, problem });
         }
         let dead_letter_topic = settings.take("errors.dead.letter.queue.topic.name");
-        let dead_letters_late_records = settings.flag("errors.dead.letter.queue.late.records", false)?;
-        if dead_letters_late_records && dead_letter_topic.is_none() {
-            return Err(conflict("errors.dead.letter.queue.late.records needs errors.dead.letter.queue.topic.name"));
-        }
         Ok(Self {
             application_id,
             dead_letter_topic,
-            dead_letters_late_records,
+            keeps_late_records: settings.flag("errors.dead.letter.queue.late.records", true)?,
             // The producer takes this setting later.
             max_request_size: settings.clone().number("max.request.size", MIB, 0)?,
             checks_partitioner: settings.flag("join.partitioner.check", true)?,
@@ -101,17 +101,23 @@ impl Config {
         let processing = Processing::from_settings(&mut settings)?;
         let id = &processing.application_id;
         let guarantees = [("at_least_once", false), ("exactly_once_v2", true)];
-        let is_exactly_once = settings.choice("processing.guarantee", false, &guarantees)?;
+        let is_exactly_once = settings.choice("processing.guarantee", true, &guarantees)?;
         let commit_interval = settings.millis("commit.interval.ms", if is_exactly_once { 100 } else { 1_000 })?;
         let mut transaction = None;
         if is_exactly_once {
             let config = transaction.insert(TransactionConfig::new(id));
             config.timeout = settings.millis("transaction.timeout.ms", 10_000)?;
             if config.timeout <= commit_interval {
-                return Err(conflict("commit.interval.ms must be smaller than transaction.timeout.ms"));
+                return Err(conflict(&format!(
+                    "exactly-once processing needs commit.interval.ms below transaction.timeout.ms, which is {}: lower \
+                     the interval or raise the timeout; {OR_AT_LEAST_ONCE}",
+                    config.timeout.as_millis()
+                )));
             }
         } else if settings.get("transaction.timeout.ms").is_some() {
-            return Err(conflict("transaction.timeout.ms needs processing.guarantee=exactly_once_v2"));
+            return Err(conflict(
+                "transaction.timeout.ms has no effect with processing.guarantee=at_least_once: remove one of them",
+            ));
         }
         let state_directory =
             settings.take("state.dir").map_or_else(|| std::env::temp_dir().join("vltava-streams"), PathBuf::from);
@@ -134,7 +140,9 @@ impl Config {
         of_consumer.set_default("fetch.max.bytes", (budget.0 / 32).min(50 * MIB).to_string());
         let consumer = ConsumerConfig::from_settings(&mut of_consumer)?;
         if is_exactly_once && consumer.isolation_level != IsolationLevel::ReadCommitted {
-            return Err(conflict("exactly_once_v2 needs isolation.level=read_committed"));
+            return Err(conflict(&format!(
+                "exactly-once processing needs isolation.level=read_committed: remove isolation.level; {OR_AT_LEAST_ONCE}"
+            )));
         }
 
         let has_buffer_memory = settings.get("buffer.memory").is_some();
@@ -187,6 +195,12 @@ impl Config {
             ..self.consumer.clone()
         };
         self.consumer_from(config, partitions)
+    }
+
+    /// For the group's offsets and the high watermarks. It never joins, and does not wait for open transactions.
+    pub(crate) fn observing_consumer(&self) -> Consumer {
+        let config = ConsumerConfig { isolation_level: IsolationLevel::ReadUncommitted, ..self.consumer.clone() };
+        self.consumer_from(config, 1)
     }
 
     fn consumer_from(&self, mut config: ConsumerConfig, partitions: usize) -> Consumer {

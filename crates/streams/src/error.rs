@@ -8,6 +8,8 @@ use vltava_client::{
 use vltava_schema_client::Error as RegistryError;
 use vltava_types::ErrorCode;
 
+use crate::config::OR_AT_LEAST_ONCE;
+
 /// Why a key or value cannot be encoded or decoded.
 pub type CodecError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -73,6 +75,17 @@ pub enum Error {
     Produce { topic: String, cause: ProduceError },
     #[error(transparent)]
     Transaction(#[from] TransactionError),
+    /// The cluster or a setting prevents exactly-once processing.
+    #[error("cannot process exactly once: {cause}; {remedy}; {OR_AT_LEAST_ONCE}")]
+    #[non_exhaustive]
+    ExactlyOnce { cause: TransactionError, remedy: String },
+    /// An ACL for the topic that the library creates for late records is missing.
+    #[error(
+        "cannot {action} {topic}, the topic for late records: allow it with `vltava acls allow USER \
+         create,write --topic {topic}`, or set errors.dead.letter.queue.topic.name to a topic of your own"
+    )]
+    #[non_exhaustive]
+    LateTopic { action: &'static str, topic: String },
     #[error("cannot start: {0}")]
     Start(std::io::Error),
     #[error("the application has stopped")]

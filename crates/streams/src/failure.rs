@@ -163,8 +163,12 @@ impl Task {
             let name = &plan.stores[store].name;
             format!("the event time {time} is too late for {name}, whose stream time is {stream_time}")
         };
-        self.late.first.get_or_insert_with(|| format!("{}: {}", origin().position(self.partition), message()));
-        if let Some(topic) = plan.dead_letter_topic.filter(|_| plan.dead_letters_late_records) {
+        self.late.first.get_or_insert_with(|| {
+            let fate =
+                plan.late_topic.map_or("are dropped".to_owned(), |topic| format!("go to {}", plan.topics[topic]));
+            format!("{}: {}; late records {fate}", origin().position(self.partition), message())
+        });
+        if let Some(topic) = plan.late_topic {
             self.write_dead_letter(plan, topic, &origin(), &message());
         }
     }
@@ -198,7 +202,9 @@ impl Task {
             without_value.unwrap_or_else(|| letter(Some("key,value,headers"), &None, &None, Headers::default()))
         });
         self.output.push(letter);
-        self.dead_letters.add(|| format!("{}: {message}", origin.position(self.partition)));
+        if plan.dead_letter_topic == Some(topic) {
+            self.dead_letters.add(|| format!("{}: {message}", origin.position(self.partition)));
+        }
     }
 }
 

@@ -90,7 +90,9 @@ proptest! {
         }
         prop_assert_eq!(all.read_records("out").unwrap(), good.read_records("out").unwrap());
         prop_assert_eq!(all.late_records(), good.late_records());
-        let letters = all.read_records("dead").unwrap_or_default();
+        let (late, letters): (Vec<_>, Vec<_>) = (all.read_records("dead").unwrap_or_default().into_iter())
+            .partition(|letter| context(letter, "message").unwrap().contains("is too late for"));
+        prop_assert_eq!(late.len(), good.read_records("dead").unwrap_or_default().len());
         let letters = letters.iter().map(|letter| (context(letter, "offset"), letter.value.as_ref().unwrap().to_vec()));
         prop_assert_eq!(letters.collect::<Vec<_>>(), failed);
     }
@@ -182,14 +184,17 @@ fn a_dead_letter_that_is_too_large_keeps_its_position() {
 }
 
 #[test]
-fn late_records_can_go_to_the_dead_letter_topic() {
-    let mut driver = driver(&[DEAD, ("errors.dead.letter.queue.late.records", "true")], |topology| {
-        let grouped = topology.stream::<u32, ()>("in").group_by_key();
-        _ = grouped.windowed_by(TimeWindows::tumbling(ms(10)).no_grace()).count("counts");
-    });
-    [25, 5, 20].into_iter().for_each(|time| driver.send("in", 1_u32, (), time).unwrap());
-    let [letter] = &driver.read_records("dead").unwrap()[..] else { panic!("one late record") };
-    assert_eq!(context(letter, "message").unwrap(), "the event time 5 is too late for counts, whose stream time is 25");
+fn a_late_record_goes_to_the_dead_letter_topic_or_to_one_of_the_library() {
+    for (settings, topic) in [(&[DEAD][..], "dead"), (&[], "test-late-records")] {
+        let mut driver = driver(settings, |topology| {
+            let grouped = topology.stream::<u32, ()>("in").group_by_key();
+            _ = grouped.windowed_by(TimeWindows::tumbling(ms(10)).no_grace()).count("counts");
+        });
+        [25, 5, 20].into_iter().for_each(|time| driver.send("in", 1_u32, (), time).unwrap());
+        let [letter] = &driver.read_records(topic).unwrap()[..] else { panic!("one late record") };
+        let message = context(letter, "message").unwrap();
+        assert_eq!(message, "the event time 5 is too late for counts, whose stream time is 25");
+    }
 }
 
 #[test]

@@ -21,7 +21,8 @@ pub(crate) struct Plan {
     pub(crate) changelogs: Vec<String>,
     pub(crate) subtopologies: Vec<Subtopology>,
     pub(crate) dead_letter_topic: Option<TopicIndex>,
-    pub(crate) dead_letters_late_records: bool,
+    /// The dead-letter topic, or else one that the library creates. `None` if late records are dropped, or cannot occur.
+    pub(crate) late_topic: Option<TopicIndex>,
     pub(crate) error_handler: Option<ErrorHandler>,
     pub(crate) checks_partitioner: bool,
     /// A source of the sub-topology that writes a topic, and that topic.
@@ -47,6 +48,8 @@ impl Plan {
         let id = &processing.application_id;
         let limits = Limits::of_producer(processing.max_request_size, Compression::None);
         let dead_letter_topic = processing.dead_letter_topic.clone().map(|name| graph.topic(Topic::External(name)));
+        let late_topic = (processing.keeps_late_records && graph.stores.iter().any(StoreSpec::is_windowed))
+            .then(|| dead_letter_topic.unwrap_or_else(|| graph.topic(Topic::External(format!("{id}-late-records")))));
         let topics = graph.topics.iter().map(|topic| match topic {
             Topic::External(name) => name.clone(),
             Topic::Repartition(name) => format!("{id}-{name}-repartition"),
@@ -59,7 +62,7 @@ impl Plan {
             changelog_limits: vec![limits; graph.stores.len()],
             sinks: graph.sinks,
             error_handler: graph.error_handler,
-            dead_letters_late_records: processing.dead_letters_late_records,
+            late_topic,
             sources: graph.sources,
             stores: graph.stores,
             dead_letter_topic,
@@ -114,6 +117,19 @@ impl Plan {
     pub(crate) fn uses_event_time(&self, subtopology: usize) -> bool {
         let Subtopology { sources, stores } = &self.subtopologies[subtopology];
         sources.len() > 1 || stores.iter().any(|store| self.stores[*store].expiry.is_some())
+    }
+
+    /// The stores of a sub-topology for which a record can be late.
+    pub(crate) fn windowed_stores(&self, subtopology: usize) -> impl Iterator<Item = StoreId> {
+        self.subtopologies[subtopology].stores.iter().copied().filter(|store| self.stores[*store].is_windowed())
+    }
+
+    /// The topic for late records, if the library creates it.
+    pub(crate) fn own_late_topic(&self) -> Option<&str> {
+        match self.dead_letter_topic {
+            Some(_) => None,
+            None => Some(&self.topics[self.late_topic?]),
+        }
     }
 
     /// The highest stream time at which a record with this event time is late for none of the stores.
@@ -200,7 +216,7 @@ impl Plan {
         if let Some(source) = self.sources.iter().find(|source| !seen.insert(source.topic)) {
             return Some(format!("{} is read twice; use one stream in both places", self.topics[source.topic]));
         }
-        let looping = self.dead_letter_topic.filter(|topic| seen.contains(topic));
+        let looping = self.dead_letter_topic.or(self.late_topic).filter(|topic| seen.contains(topic));
         looping.map(|topic| format!("the dead-letter topic {} is also an input", self.topics[topic]))
     }
 }

@@ -10,9 +10,11 @@
 //! Invariant: a record arrives intact, goes to a dead-letter topic, or stops its task with its position and the cause.
 //! A loss that cannot be prevented is reported.
 
+mod barriers;
 mod engine;
 mod input;
 mod inputs;
+mod observer;
 #[cfg(test)]
 mod order_tests;
 mod own_writes;

@@ -368,8 +368,7 @@ fn mistakes_in_settings_are_named() {
         ("memory.budget.bytes", "64M"),
     ];
     let outcomes = mistakes.map(|mistake| {
-        let valid =
-            [("application.id", "a"), ("bootstrap.servers", "h:1"), ("processing.guarantee", "exactly_once_v2")];
+        let valid = [("application.id", "a"), ("bootstrap.servers", "h:1")];
         let config = Config::from_settings(valid.into_iter().chain([mistake]).collect());
         config.err().map_or_else(|| "accepted".to_owned(), |error| error.to_string())
     });
@@ -379,8 +378,8 @@ fn mistakes_in_settings_are_named() {
         unknown setting comit.interval.ms
         group.id cannot be set in a Streams application
         Invalid value exactly_once for configuration processing.guarantee: String must be one of: at_least_once, exactly_once_v2
-        exactly_once_v2 needs isolation.level=read_committed
-        commit.interval.ms must be smaller than transaction.timeout.ms
+        exactly-once processing needs isolation.level=read_committed: remove isolation.level; or set processing.guarantee=at_least_once, which can count records twice after a crash
+        exactly-once processing needs commit.interval.ms below transaction.timeout.ms, which is 10000: lower the interval or raise the timeout; or set processing.guarantee=at_least_once, which can count records twice after a crash
         Invalid value 64M for configuration memory.budget.bytes: Not a number"#]].assert_eq(&outcomes.join("\n"));
 }
 

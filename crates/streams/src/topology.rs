@@ -82,6 +82,13 @@ pub(crate) struct Expiry {
     pub(crate) run: Expire,
 }
 
+impl StoreSpec {
+    /// Whether it belongs to windows or a windowed join, for which a record can be late.
+    pub(crate) fn is_windowed(&self) -> bool {
+        self.expiry.as_ref().is_some_and(|expiry| expiry.horizon.is_some())
+    }
+}
+
 impl Expiry {
     pub(crate) fn new(run: impl Fn(&mut Task, &Plan, StoreId) -> Result<()> + Send + Sync + 'static) -> Self {
         Self { idle_timeout: None, follows_wall_clock: false, horizon: None, run: Box::new(run) }

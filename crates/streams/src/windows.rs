@@ -43,7 +43,7 @@ pub struct JoinWindows {
     pub(crate) grace: i64,
 }
 
-/// Windows that still need their grace period. There is no default, because it decides which records are dropped.
+/// Windows that still need their grace period. There is no default, because it decides which records are late.
 #[derive(Clone, Copy, Debug)]
 #[must_use]
 pub struct NeedsGrace<W>(W, fn(W, i64) -> W);

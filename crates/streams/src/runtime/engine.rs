@@ -11,13 +11,15 @@ use bytes::Bytes;
 use tokio::time::Instant;
 use vltava_client::{Consumer, ConsumerEvent, ConsumerRecord, ProducerRecord, Start, TopicPartition};
 use vltava_host::clock;
-use vltava_types::{Offset, TimestampMs};
+use vltava_types::TimestampMs;
 
+use super::barriers::{Barriers, Commits};
 use super::input::Progress;
 use super::inputs::Inputs;
+use super::observer::Observer;
 use super::restoration::{Restoration, stores};
 use super::warnings::Warning;
-use super::writer::{Receipt, Writer};
+use super::writer::{Receipt, Writer, with_remedy};
 use super::{Control, MAX_QUEUED_QUERIES, Metrics, Query, State, topics};
 use crate::config::Config;
 use crate::plan::Plan;
@@ -30,7 +32,7 @@ const TICK: Duration = Duration::from_millis(100);
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// Bounds the changelog that a restart after a crash must read.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(30);
-/// The number of records between two checks of the clock and the cache size.
+/// The number of records between two checks of the cache size.
 const RECORDS_PER_CHECK: u64 = 32;
 /// The time limit for requests that processing does not depend on.
 const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -49,9 +51,11 @@ pub(super) struct Engine {
     tasks: Vec<Task>,
     database: Database,
     inputs: Inputs,
+    barriers: Barriers,
+    observer: Option<Observer>,
     /// By store.
     partition_counts: Vec<i32>,
-    committed: BTreeMap<TopicPartition, Offset>,
+    committed: Commits,
     has_uncommitted_output: bool,
     query: Option<Query>,
     metrics: Metrics,
@@ -75,7 +79,12 @@ enum Phase {
 
 impl Engine {
     pub(super) async fn new(config: Config, plan: Plan, database: Database, control: Control) -> Result<Self> {
-        let layout = topics::prepare(&mut topics::connect(&config).await?, &config, &plan).await?;
+        let mut admin = topics::connect(&config).await?;
+        let layout = topics::prepare(&mut admin, &config, &plan).await?;
+        topics::prepare_late_topic(&mut admin, &config, &plan).await?;
+        // A cluster that cannot run transactions stops the start, where later failures are retried.
+        let writer = Writer::connect(&config, database.instance_id).await;
+        let writer = writer.map_err(|error| with_remedy(error, &config))?;
         let sources = 0..plan.sources.len();
         let partitions = sources.clone().map(|source| layout.task_counts[plan.subtopology_of(source)] as usize);
         let mut consumer = config.consumer(partitions.sum());
@@ -88,12 +97,14 @@ impl Engine {
             plan,
             control,
             consumer,
-            writer: None,
+            writer: Some(writer),
             assignment: Vec::new(),
             phase: Phase::Closed,
             tasks: Vec::new(),
             database,
             inputs: Inputs::default(),
+            barriers: Barriers::default(),
+            observer: None,
             committed: BTreeMap::new(),
             has_uncommitted_output: false,
             query: None,
@@ -118,7 +129,7 @@ impl Engine {
             let Err(error) = outcome else { continue };
             let failing_since = *self.failing_since.get_or_insert_with(Instant::now);
             if !error.is_retriable() || self.config.task_timeout <= failing_since.elapsed() {
-                break Err(error);
+                break Err(with_remedy(error, &self.config));
             }
             tracing::warn!(%error, "repeating the work since the last commit");
             self.abandon_tasks().await;
@@ -197,6 +208,7 @@ impl Engine {
                 self.process().await?;
                 self.inputs.apply_backpressure(&mut self.consumer);
                 self.follow_wall_clock().await?;
+                self.follow_barriers().await?;
                 self.commit_if_due().await?;
                 // Queries and this instance's own inputs see a transaction only after its commit.
                 let awaits_output = self.inputs.waits_for_loop() && self.has_uncommitted_output;
@@ -211,8 +223,7 @@ impl Engine {
 
     async fn open_tasks(&mut self) -> Result<()> {
         // This waits for pending transactions. It must precede the changelog ends, which then include their records.
-        let committed = self.consumer.committed(&self.assignment).await?;
-        self.committed = committed.into_iter().map(|(partition, committed)| (partition, committed.offset)).collect();
+        self.committed = self.consumer.committed(&self.assignment).await?;
         // Partitions may have been added since the start.
         let mut admin = topics::connect(&self.config).await?;
         let layout = topics::prepare(&mut admin, &self.config, &self.plan).await?;
@@ -239,12 +250,15 @@ impl Engine {
         let restoration = Restoration::begin(&mut admin, &self.config, &self.database, &mut tasks).await?;
         for input in inputs.iter() {
             let start = match self.committed.get(&input.partition) {
-                Some(offset) => Start::Offset(*offset),
+                Some(committed) => Start::Offset(committed.offset),
                 None if self.plan.is_repartition(input.source) => Start::Earliest,
                 None => Start::Committed,
             };
             self.consumer.seek(input.partition.clone(), start);
         }
+        self.barriers =
+            Barriers::new(&self.plan, &mut tasks, &self.assignment, &layout.partition_counts, &self.committed);
+        self.observer = Observer::start(&self.config, self.barriers.watched());
         tracing::info!(tasks = tasks.len(), "tasks are assigned");
         (self.tasks, self.inputs, self.phase) = (tasks, inputs, Phase::Restoring(Box::new(restoration)));
         Ok(())
@@ -271,6 +285,8 @@ impl Engine {
     fn drop_tasks(&mut self) {
         self.publish_metrics();
         (self.tasks, self.inputs, self.phase) = (Vec::new(), Inputs::default(), Phase::Closed);
+        self.barriers = Barriers::default();
+        self.observer = None;
         self.has_uncommitted_output = false;
         self.publish_metrics();
     }
@@ -295,7 +311,10 @@ impl Engine {
                 if !task.output.is_empty() || task.due_store().is_some() {
                     self.settle(index).await?;
                 }
-                if self.metrics.processed_records.is_multiple_of(RECORDS_PER_CHECK) {
+                // A few slow records must not outlast the transaction's timeout.
+                if self.metrics.processed_records.is_multiple_of(RECORDS_PER_CHECK)
+                    || self.next_commit <= Instant::now()
+                {
                     self.commit_if_due().await?;
                 }
             }
@@ -345,6 +364,21 @@ impl Engine {
         Ok(())
     }
 
+    /// Closes the windows for which no instance has records any more.
+    async fn follow_barriers(&mut self) -> Result<()> {
+        let Some(observer) = &mut self.observer else { return Ok(()) };
+        if let Some(observation) = observer.take()? {
+            let released = self.barriers.on_observation(&observation, &mut self.tasks);
+            for index in 0..self.tasks.len() {
+                self.settle(index).await?;
+            }
+            self.barriers.on_windows_closed(released);
+        } else if !observer.is_busy() && self.barriers.mark(&mut self.tasks, &self.inputs.offsets(&self.consumer)) {
+            observer.request();
+        }
+        Ok(())
+    }
+
     async fn commit_if_due(&mut self) -> Result<()> {
         let now = Instant::now();
         let needs_checkpoint = self.next_checkpoint <= now || self.is_cache_full();
@@ -358,7 +392,7 @@ impl Engine {
     }
 
     async fn commit(&mut self) -> Result<()> {
-        let offsets = self.inputs.offsets(&self.consumer);
+        let offsets = self.barriers.annotate(self.inputs.offsets(&self.consumer));
         let has_changes = self.tasks.iter().flat_map(Task::stores).any(Store::has_unlogged_changes);
         if has_changes || self.has_uncommitted_output || offsets != self.committed {
             let writer = self.writer.as_mut().expect("each iteration connects the writer first");
@@ -403,8 +437,9 @@ impl Engine {
     async fn purge_repartition_topics(&mut self) {
         let internal = self.inputs.iter().filter(|input| self.plan.is_repartition(input.source));
         let committed = internal.filter_map(|input| self.committed.get_key_value(&input.partition));
-        let offsets: BTreeMap<_, _> =
-            committed.map(|(partition, offset)| ((partition.topic.clone(), partition.partition), offset.0)).collect();
+        let offsets: BTreeMap<_, _> = committed
+            .map(|(partition, next)| ((partition.topic.clone(), partition.partition), next.offset.0))
+            .collect();
         if !offsets.is_empty()
             && let Ok(Err(error)) =
                 tokio::time::timeout(MAINTENANCE_TIMEOUT, topics::purge(&self.config, &offsets)).await

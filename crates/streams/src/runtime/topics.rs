@@ -24,6 +24,11 @@ const REPARTITION_CONFIGS: &[(&str, &str)] = &[
     ("segment.bytes", "52428800"),
 ];
 
+/// Nobody has processed these records, so they stay until an operator deletes them.
+const LATE_CONFIGS: &[(&str, &str)] = &[("cleanup.policy", "delete"), ("retention.ms", "-1")];
+/// The bit of Write in a topic's authorized operations.
+const WRITE: i32 = 1 << 4;
+
 /// A broker learns of a new topic a moment after its creation.
 const METADATA_BACKOFF: Duration = Duration::from_millis(100);
 const INPUT_ATTEMPTS: usize = 20;
@@ -80,10 +85,38 @@ pub(super) async fn prepare(admin: &mut Admin, config: &Config, plan: &Plan) -> 
     Err(cannot("create the internal topics")(ClientError::TimedOut))
 }
 
+/// Creates the library's topic for late records if it is missing. A missing ACL shows now, not at the first late record.
+pub(super) async fn prepare_late_topic(admin: &mut Admin, config: &Config, plan: &Plan) -> Result<()> {
+    const FORBIDDEN: ErrorCode = ErrorCode::TopicAuthorizationFailed;
+    let Some(name) = plan.own_late_topic() else { return Ok(()) };
+    let forbidden = |action| Error::LateTopic { action, topic: name.to_owned() };
+    for _ in 0..ATTEMPTS {
+        let described =
+            admin.describe_topics(&[name.to_owned()], 1).await.map_err(cannot(format!("describe {name}")))?;
+        let topic = described.first().ok_or(ClientError::Incomplete).map_err(cannot(format!("describe {name}")))?;
+        // An older broker does not report the operations, which are then negative.
+        let may_write = topic.topic_authorized_operations < 0 || topic.topic_authorized_operations & WRITE != 0;
+        match ApiError::check(topic.error_code, None).map_err(|cause| cause.code) {
+            Ok(()) if may_write => return Ok(()),
+            Ok(()) | Err(FORBIDDEN) => return Err(forbidden("write to")),
+            Err(_) => {}
+        }
+        match create(admin, name, 1, config.replication_factor, LATE_CONFIGS).await {
+            Err(Error::Admin { cause: AdminError::Api(ApiError { code: FORBIDDEN, .. }), .. }) => {
+                return Err(forbidden("create"));
+            }
+            created => created?,
+        }
+        tokio::time::sleep(METADATA_BACKOFF).await;
+    }
+    Err(cannot(format!("create {name}"))(ClientError::TimedOut))
+}
+
 /// Puts the limits of the written topics into the plan. A topic whose configs cannot be read, because it does not exist
 /// yet or an ACL forbids it, has only the producer's limits.
 pub(super) async fn update_limits(admin: &mut Admin, config: &Config, plan: &mut Plan) -> Result<()> {
-    let written: BTreeSet<_> = plan.sinks.iter().map(|(_, topic)| *topic).chain(plan.dead_letter_topic).collect();
+    let sinks = plan.sinks.iter().map(|(_, topic)| *topic);
+    let written: BTreeSet<_> = sinks.chain(plan.dead_letter_topic).chain(plan.late_topic).collect();
     let names = written.iter().map(|topic| &plan.topics[*topic]).chain(&plan.changelogs);
     let resources: Vec<_> = names.map(|name| (ConfigResourceType::Topic, name.clone())).collect();
     if resources.is_empty() {

@@ -5,16 +5,24 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use vltava_client::{
-    Consumer, ProduceError, Producer, ProducerRecord, RecordMetadata, TopicPartition, TransactionalProducer,
+    Consumer, ProduceError, Producer, ProducerRecord, RecordMetadata, TransactionError, TransactionFailure,
+    TransactionalProducer,
 };
-use vltava_types::{Offset, Uuid};
+use vltava_types::{ErrorCode, Uuid};
 
+use super::barriers::Commits;
 use super::own_writes::Acknowledged;
 use crate::config::Config;
 use crate::{Error, Result};
 
-pub(super) enum Writer {
-    AtLeastOnce { producer: Producer, failures: BTreeMap<String, Arc<OnceLock<ProduceError>>> },
+pub(super) struct Writer {
+    guarantee: Guarantee,
+    /// The first failure of each topic that was written.
+    failures: BTreeMap<String, Arc<OnceLock<ProduceError>>>,
+}
+
+enum Guarantee {
+    AtLeastOnce(Producer),
     ExactlyOnce(Box<TransactionalProducer>),
 }
 
@@ -32,11 +40,11 @@ impl Writer {
         let (settings, security) = (config.producer.clone(), config.security.clone());
         let Some(mut transaction) = config.transaction.clone() else {
             let producer = Producer::with_security(settings, security).discard_on_drop();
-            return Ok(Self::AtLeastOnce { producer, failures: BTreeMap::new() });
+            return Ok(Self { guarantee: Guarantee::AtLeastOnce(producer), failures: BTreeMap::new() });
         };
         transaction.transactional_id = format!("{}-{instance_id}", transaction.transactional_id);
         let producer = TransactionalProducer::init_with_security(settings, transaction, security).await?;
-        Ok(Self::ExactlyOnce(Box::new(producer)))
+        Ok(Self { guarantee: Guarantee::ExactlyOnce(Box::new(producer)), failures: BTreeMap::new() })
     }
 
     /// Queues a record.
@@ -46,49 +54,54 @@ impl Writer {
             (Some(Receipt::Input(acknowledged)), _) => acknowledged.add(written),
             _ => {}
         };
-        match self {
-            Self::ExactlyOnce(producer) => {
-                Ok(producer.produce(record, |outcome| _ = outcome.as_ref().map(on_written)).await?)
-            }
-            Self::AtLeastOnce { producer, failures } => {
-                let failure = match failures.get(&record.topic) {
-                    Some(failure) => Arc::clone(failure),
-                    None => Arc::clone(failures.entry(record.topic.clone()).or_default()),
-                };
-                if failure.get().is_some() {
-                    return self.check();
-                }
-                let reported = Arc::clone(&failure);
-                let report = move |outcome| match outcome {
-                    Ok(written) => on_written(&written),
-                    Err(cause) => _ = reported.set(cause),
-                };
-                let Err(cause) = producer.produce(record, report).await else { return Ok(()) };
-                let _ = failure.set(cause);
-                self.check()
-            }
+        let failure = match self.failures.get(&record.topic) {
+            Some(failure) => Arc::clone(failure),
+            None => Arc::clone(self.failures.entry(record.topic.clone()).or_default()),
+        };
+        if failure.get().is_some() {
+            return self.check();
         }
+        let reported = Arc::clone(&failure);
+        let report = move |outcome| match outcome {
+            Ok(written) => on_written(&written),
+            Err(cause) => _ = reported.set(cause),
+        };
+        let sent = match &mut self.guarantee {
+            Guarantee::AtLeastOnce(producer) => producer.produce(record, report).await,
+            Guarantee::ExactlyOnce(producer) => match producer.produce(record, report).await {
+                Ok(()) => Ok(()),
+                Err(TransactionError::Abortable(TransactionFailure::Record(cause))) => Err(cause),
+                Err(TransactionError::Abortable(TransactionFailure::Refused(
+                    code @ ErrorCode::TopicAuthorizationFailed,
+                ))) => Err(ProduceError::Refused(code)),
+                Err(error) => return Err(error.into()),
+            },
+        };
+        let Err(cause) = sent else { return Ok(()) };
+        // A transaction repeats the failure of an earlier record, which may be of another topic.
+        self.check()?;
+        let _ = failure.set(cause);
+        self.check()
     }
 
     /// Called before changelog records are sent. Without a transaction, a window's tombstone must not be written before
     /// its final result is.
     pub(super) async fn secure_output(&mut self) -> Result<()> {
-        if let Self::AtLeastOnce { producer, .. } = self {
+        if let Guarantee::AtLeastOnce(producer) = &self.guarantee {
             producer.flush().await;
         }
         self.check()
     }
 
     /// Commits the input offsets with, or after, all records so far.
-    pub(super) async fn commit(
-        &mut self,
-        consumer: &mut Consumer,
-        offsets: BTreeMap<TopicPartition, Offset>,
-    ) -> Result<()> {
-        if let Self::ExactlyOnce(producer) = self {
+    pub(super) async fn commit(&mut self, consumer: &mut Consumer, offsets: Commits) -> Result<()> {
+        if let Guarantee::ExactlyOnce(producer) = &mut self.guarantee {
             // The offsets fence a member that has lost its partitions, so every transaction has some.
             assert!(!offsets.is_empty(), "a task that has written has read");
-            producer.flush().await?;
+            if let Err(error) = producer.flush().await {
+                self.check()?;
+                return Err(error.into());
+            }
             producer.send_offsets(offsets, &consumer.group_metadata()?).await?;
             return Ok(producer.commit().await?);
         }
@@ -98,19 +111,48 @@ impl Writer {
 
     /// Abandons the records since the last commit.
     pub(super) async fn abandon(self) {
-        match self {
+        match self.guarantee {
             // A changelog record must not arrive after the restoration that follows.
-            Self::AtLeastOnce { producer, .. } => producer.flush().await,
+            Guarantee::AtLeastOnce(producer) => producer.flush().await,
             // If this fails, the next producer or the transaction's timeout ends it.
-            Self::ExactlyOnce(mut producer) => _ = producer.abort().await,
+            Guarantee::ExactlyOnce(mut producer) => _ = producer.abort().await,
         }
     }
 
     fn check(&self) -> Result<()> {
-        let Self::AtLeastOnce { failures, .. } = self else { return Ok(()) };
-        match failures.iter().find_map(|(topic, failure)| Some((topic, failure.get()?))) {
+        match self.failures.iter().find_map(|(topic, failure)| Some((topic, failure.get()?))) {
             Some((topic, cause)) => Err(Error::Produce { topic: topic.clone(), cause: cause.clone() }),
             None => Ok(()),
         }
     }
+}
+
+/// Adds the remedy to an error that stops the instance, if it is specific to transactions.
+pub(super) fn with_remedy(error: Error, config: &Config) -> Error {
+    let cause = match error {
+        Error::Transaction(cause) => cause,
+        Error::Produce {
+            cause: ProduceError::Refused(ErrorCode::InvalidProducerEpoch | ErrorCode::ProducerFenced),
+            ..
+        } if config.transaction.is_some() => TransactionError::Fenced,
+        error => return error,
+    };
+    let id = &config.processing.application_id;
+    let remedy = match &cause {
+        TransactionError::Fatal(TransactionFailure::NotAllowed)
+        | TransactionError::Abortable(TransactionFailure::NotAllowed) => {
+            format!("allow the application's ids with `vltava acls allow USER write --transactional-id {id}- --prefix`")
+        }
+        TransactionError::Fatal(TransactionFailure::Refused(ErrorCode::InvalidTransactionTimeout)) => {
+            "lower transaction.timeout.ms to the brokers' transaction.max.timeout.ms".to_owned()
+        }
+        TransactionError::TimedOut(_) => "check that the brokers are running, and that they are at least as many as \
+             their transaction.state.log.replication.factor and transaction.state.log.min.isr"
+            .to_owned(),
+        TransactionError::Fenced => {
+            "raise transaction.timeout.ms above the time that the slowest record takes".to_owned()
+        }
+        _ => return cause.into(),
+    };
+    Error::ExactlyOnce { cause, remedy }
 }

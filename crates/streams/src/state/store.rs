@@ -19,7 +19,7 @@ pub(super) type Snapshot = redb::ReadOnlyTable<Raw, Raw>;
 
 pub(crate) type Value = SmallVec<[u8; 22]>;
 
-/// The key of the stream time and the sequence number.
+/// The key of the stream time, the sequence number and, if it is ahead of the stream time, the highest event time.
 const CLOCK: [u8; 1] = [0];
 /// The first byte of keys that continue with a time, and that [`Store::take_expired`] removes.
 const BY_TIME: u8 = 1;
@@ -44,18 +44,23 @@ pub(crate) struct Store {
     unlogged: Vec<Key>,
     spilled_bytes: usize,
     /// The highest event time so far; -1 at first.
+    max_event_time: i64,
+    /// Follows `max_event_time`, unless it is held.
     stream_time: i64,
+    /// Whether only [`Store::advance_stream_time`] moves the stream time.
+    pub(crate) is_held: bool,
     sequence: i64,
     is_clock_logged: bool,
     /// No entry expires before this stream time.
     next_expiry: i64,
     /// No [`BY_TIME`] entry is below this key. Scans start here, and so skip the tombstones of earlier steps.
     expired_below: Key,
-    /// The wall-clock time and the stream time when the store was first found without new records.
+    /// The wall-clock time and the highest event time when the store was first found without new records.
     idle_since: Option<(i64, i64)>,
     /// The cached entries that were replaced since the savepoint; `None` for a key that was not cached.
     undo: UndoLog<Option<Entry>>,
     savepoint_stream_time: i64,
+    savepoint_max_event_time: i64,
     /// The bytes of the largest key and value that were written since the savepoint.
     largest_change: usize,
 }
@@ -85,7 +90,9 @@ impl Store {
             cache: BTreeMap::new(),
             unlogged: Vec::new(),
             spilled_bytes: 0,
+            max_event_time: -1,
             stream_time: -1,
+            is_held: false,
             sequence: 0,
             is_clock_logged: true,
             next_expiry: i64::MIN,
@@ -93,6 +100,7 @@ impl Store {
             idle_since: None,
             undo: UndoLog::new(),
             savepoint_stream_time: -1,
+            savepoint_max_event_time: -1,
             largest_change: 0,
         }
     }
@@ -152,11 +160,13 @@ impl Store {
     pub(crate) fn set_savepoint(&mut self) {
         self.undo.clear();
         (self.savepoint_stream_time, self.largest_change) = (self.stream_time, 0);
+        self.savepoint_max_event_time = self.max_event_time;
     }
 
     /// A restored entry counts as changed, which at worst logs its value again.
     pub(crate) fn roll_back(&mut self) {
         self.stream_time = self.savepoint_stream_time;
+        self.max_event_time = self.savepoint_max_event_time;
         while let Some((key, replaced)) = self.undo.pop() {
             if let Some((CacheKey(key), entry)) = self.cache.remove_entry(key.as_slice()) {
                 self.spilled_bytes -= spilled(&key) + entry.value.as_ref().map_or(0, spilled);
@@ -223,11 +233,31 @@ impl Store {
     #[inline]
     pub(crate) fn observe(&mut self, time: i64) -> i64 {
         self.idle_since = None;
+        self.advance_event_time(time);
+        self.stream_time
+    }
+
+    pub(crate) const fn max_event_time(&self) -> i64 {
+        self.max_event_time
+    }
+
+    #[inline]
+    pub(crate) fn advance_stream_time(&mut self, time: i64) {
         if self.stream_time < time {
             self.stream_time = time;
             self.is_clock_logged = false;
         }
-        self.stream_time
+    }
+
+    #[inline]
+    fn advance_event_time(&mut self, time: i64) {
+        if self.max_event_time < time {
+            self.max_event_time = time;
+            self.is_clock_logged = false;
+        }
+        if !self.is_held {
+            self.advance_stream_time(self.max_event_time);
+        }
     }
 
     /// A number that distinguishes entries with the same key and time.
@@ -249,10 +279,10 @@ impl Store {
     /// After `timeout` without records, stream time follows the wall clock. It moves only if that closes a window, so
     /// an idle store writes nothing.
     pub(crate) fn on_idle(&mut self, now: i64, timeout: i64) {
-        let (since, stream_time) = *self.idle_since.get_or_insert((now, self.stream_time));
-        if timeout <= now - since && self.next_expiry <= stream_time + (now - since) {
-            self.stream_time = self.stream_time.max(self.next_expiry).max(stream_time + (now - since));
-            self.is_clock_logged = false;
+        let (since, event_time) = *self.idle_since.get_or_insert((now, self.max_event_time));
+        let idle_time = event_time + (now - since);
+        if timeout <= now - since && self.max_event_time < self.next_expiry && self.next_expiry <= idle_time {
+            self.advance_event_time(idle_time);
         }
     }
 
@@ -325,7 +355,10 @@ impl Store {
         self.undo = UndoLog::new();
         keys.sort_unstable();
         let clock = (!std::mem::replace(&mut self.is_clock_logged, true)).then(|| {
-            let clock = [self.stream_time.to_be_bytes(), self.sequence.to_be_bytes()].concat();
+            let mut clock = [self.stream_time.to_be_bytes(), self.sequence.to_be_bytes()].concat();
+            if self.stream_time < self.max_event_time {
+                clock.extend_from_slice(&self.max_event_time.to_be_bytes());
+            }
             self.restore(&CLOCK, Some(&clock));
             (Key::from_slice(&CLOCK), Some(Value::from_slice(&clock)))
         });
@@ -358,7 +391,11 @@ impl Store {
     pub(crate) fn finish_restoring(&mut self) -> Result<()> {
         if let Some(clock) = self.get(&CLOCK)? {
             let (stream_time, rest) = split_time(&clock)?;
-            (self.stream_time, self.sequence) = (stream_time, split_time(rest)?.0);
+            let (sequence, rest) = split_time(rest)?;
+            self.stream_time = stream_time;
+            self.sequence = sequence;
+            self.max_event_time = if rest.is_empty() { stream_time } else { split_time(rest)?.0 };
+            self.advance_event_time(self.max_event_time);
         }
         Ok(())
     }
