@@ -217,7 +217,7 @@ def draw_values(rng, chain):
     return [*CLOCK_CHANGES, "2026-07-01 00:00", *map(str, drawn), *fine]
 
 
-def is_equal(chain, original, copy, has_gap):
+def is_equal(chain, original, copy):
     """Compares two values as PostgreSQL prints them in UTC."""
     if chain.column in NUMBERS:
         return Decimal(original) == Decimal(copy)
@@ -233,7 +233,7 @@ def is_equal(chain, original, copy, has_gap):
             return instant == copy.replace(tzinfo=UTC)
         # PostgreSQL reads a repeated local time as the later instant.
         is_read_back = copy.replace(tzinfo=sink_zone, fold=1).astimezone(UTC) == instant
-        return instant.astimezone(sink_zone).replace(tzinfo=None) == copy and (is_read_back or has_gap)
+        return instant.astimezone(sink_zone).replace(tzinfo=None) == copy and is_read_back
 
     is_given_local = any(word in str(chain.given).lower() for word in ("local-timestamp", "date"))
     if chain.column == "timestamptz" and is_given_local:
@@ -370,7 +370,7 @@ def test_a_chain_ends_equal_or_refused(make_worker, cluster, database, batch):
         copies[name][int(number)] = pair
     problems = []
     for (name, chain), task in zip(chains.items(), written, strict=True):
-        changed = [pair for pair in copies[name].values() if not is_equal(chain, *pair, task["gaps"] > 0)]
+        changed = [pair for pair in copies[name].values() if not is_equal(chain, *pair)]
         refused = [value for number, value in enumerate(values[name]) if number not in copies[name]]
         if changed or chain.refused not in (None, refused) or len(copies[name]) != task["records"]:
             problems.append(f"{name}: {chain} changed {changed} and refused {refused}")

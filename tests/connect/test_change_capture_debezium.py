@@ -8,12 +8,16 @@ from itertools import filterfalse
 import change_cases
 import pytest
 from changes import capture, catch_up, offset, read, set_offset, switch, wait_for_offset, wal_end
+from records import write_pairs
 
 from harness.connect import JSON_CONVERTER, TIMEOUT
 from harness.debezium import DebeziumWorker
 from harness.processes import wait_for
 
 FAST_COMMITS = {"offset.flush.interval.ms": 200}
+
+#: Debezium's default, which accepts the values that its format changes.
+AS_DEBEZIUM = {"event.converting.failure.handling.mode": "warn"}
 
 MODES = {
     "default": {},
@@ -146,10 +150,12 @@ def differences(ours, theirs, path=""):
 @pytest.mark.parametrize("mode", MODES)
 def test_records_equal_debeziums(debezium, make_worker, cluster, database, mode):
     source, generator = database.create(f"equal_{mode}"), random.Random(mode)
-    source.sql(change_cases.tables(generator))
+    source.sql(change_cases.tables(generator) + "; CREATE TABLE seed (id int PRIMARY KEY)")
     workers = {f"ours{mode}": make_worker(FAST_COMMITS).start(), f"theirs{mode}": debezium}
     for name, worker in workers.items():
-        worker.create(capture(source, name, MODES[mode]))
+        # A topic with data keeps Debezium's format.
+        write_pairs(cluster, f"{name}.{'' if mode == 'types' else 'public.'}seed", [(None, None)])
+        worker.create(capture(source, name, AS_DEBEZIUM | MODES[mode]))
     active = f"SELECT count(*) FROM pg_replication_slots JOIN pg_stat_replication ON pid = active_pid \
         WHERE database = '{source.name}' AND state IN ('catchup', 'streaming')"
     wait_for("both to stream", lambda: source.sql(active) == "2", TIMEOUT, interval=0.3)

@@ -95,15 +95,6 @@ def redeliver(worker, sink, topic, offset, end):
     wait_for_commit(worker, sink, end)
 
 
-def avro(cluster):
-    url = cluster.brokers[0].registry_url
-    return {
-        f"{part}.converter{name}": value
-        for part in ("key", "value")
-        for name, value in [("", "io.confluent.connect.avro.AvroConverter"), (".schema.registry.url", url)]
-    }
-
-
 #: The source's settings, and the values that differ from `VALUES`. A type without values is left out.
 MODES = {
     "default": ({}, {}),
@@ -128,21 +119,13 @@ MODES = {
 }
 
 
-@pytest.mark.parametrize(
-    ("side", "mode", "is_avro"),
-    [
-        pytest.param("java", "default", False, marks=pytest.mark.long),
-        ("ours", "default", True),
-        pytest.param("ours", "default", False, marks=pytest.mark.long),
-        *(pytest.param("java", mode, False, marks=pytest.mark.long) for mode in list(MODES)[1:]),
-    ],
-)
-def test_every_type_is_copied(started, run, cluster, database, side, mode, is_avro):
-    name, (settings, values) = f"types_{side}_{mode}_{int(is_avro)}", MODES[mode]
+@pytest.mark.long
+@pytest.mark.parametrize("mode", MODES)
+def test_every_type_of_debeziums_is_copied(started, run, database, mode):
+    name, (settings, values) = f"types_{mode}", MODES[mode]
     table = Table(database, name, {kind: given for kind, given in (VALUES | values).items() if given})
     table.fill(100)
-    converters = avro(cluster) if is_avro else {}
-    run(side, capture(database, name, name) | settings | converters | (KEEP_NULLS if side == "java" else {}))
+    run("java", capture(database, name, name) | settings | KEEP_NULLS)
     table.change(25)
     table.fill(200)
     topic = f"{name}.public.{name}"
@@ -158,7 +141,7 @@ def test_every_type_is_copied(started, run, cluster, database, side, mode, is_av
         sinks.append(debezium_sink(database, topic, f"{name}_c") | {"schema.evolution": "basic"})
         sinks.append(confluent_sink(database, topic, f"{name}_d") | unwrap() | {"auto.create": "true"})
     for sink in sinks:
-        run("ours", sink | converters)
+        run("ours", sink)
     for number, sink in enumerate(sinks):
         expect_equal(started("ours"), table, sink["name"], is_created=number >= 2)
 

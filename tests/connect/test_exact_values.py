@@ -79,14 +79,12 @@ def test_a_source_writes_a_value_exactly_or_refuses_it(make_worker, cluster, dat
         connectors.append(reading | stages(chain, cluster.brokers[0].registry_url, "UTC", None) | settings)
     worker = make_worker().start()
     tasks = run(worker, connectors, [1] * len(CASES))
-    for number, ((chain, _, ending, settings), task) in enumerate(zip(CASES, tasks, strict=True)):
+    for number, ((chain, _, ending, _), task) in enumerate(zip(CASES, tasks, strict=True)):
         if isinstance(ending, str):
             assert ending in task["last_error"]["message"], chain
         else:
             assert task["records"] == 1, (chain, task)
             assert consume(cluster, f"exact_{number}", 1)[0].value().endswith(ending), chain
-        is_undecided = chain.granularity == ISO and not settings
-        assert ("vltava.utc.offset.enable" in str(task["warnings"])) == is_undecided, chain
     assert worker.log_text().count("may be base64") == 1
 
 

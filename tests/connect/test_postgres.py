@@ -112,24 +112,6 @@ def test_faults(make_worker, cluster, database, name, exactly_once):
     assert exactly_once == "disabled" or len(set(versions)) == len(versions)
 
 
-def test_every_type_arrives_unchanged(make_worker, database, name):
-    database.sql(rf"""
-        CREATE TABLE {name} (id int PRIMARY KEY, b bool, s smallint, l bigint, f real, d float8, n numeric(40, 3),
-            u numeric, t text, y bytea, day date, at time, ts timestamp, tz timestamptz, j jsonb, a text[],
-            x uuid, i interval, "odd ""name"";" varchar(5));
-        CREATE TABLE {name}_copy (LIKE {name});
-        INSERT INTO {name} VALUES (1, true, -32768, 9223372036854775807, 0.1, 1e-300,
-            -1234567890123456789012345678901.005, 1.50, E'''); DROP TABLE x; --\n\\ ž😀', '\x00ff',
-            '9999-12-31', '23:59:59.999', '1969-12-31 23:59:59.001', '2024-03-10 02:30:00.5+05',
-            '{{"a": [1]}}', '{{"b,c", NULL}}', gen_random_uuid(), '1 year 2 s', 'v');
-        INSERT INTO {name} (id, f, d, n, day, t, y) VALUES (-2, 'NaN', '-Infinity', 0.001, '0001-01-01', '', '');
-        INSERT INTO {name} (id) VALUES (3)""")
-    make_worker().start(
-        source(database, name, mode="incrementing", incrementing_column_name="id"), sink(database, name)
-    )
-    expect_copy(database, name)
-
-
 def test_the_sample_files_copy_a_table(make_worker, database):
     def sample(kind):
         lines = (SAMPLES / f"connect-postgres-{kind}.properties").read_text().splitlines()

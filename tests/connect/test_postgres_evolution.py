@@ -1,4 +1,4 @@
-"""The sink's own tables follow the records' schemas. Other tables keep their columns, and report what would change."""
+"""The sink's own tables follow the records' schemas. Other tables keep their columns, and refuse what would change."""
 
 import json
 
@@ -55,10 +55,8 @@ def evolving(database, topic, table):
 
 
 def expect_respelling(worker, connector, column):
-    gap = wait_for("the gap", lambda: worker.task(connector).get("last_gap"), TIMEOUT)["message"]
-    assert f'column "{column}"' in gap and "does not keep the source's text" in gap
-    assert ("delete the rows" in gap) == (column == "id")
-    assert worker.task(connector)["state"] == "RUNNING"
+    trace = worker.wait_for_failure(connector)["trace"]
+    assert f'column "{column}"' in trace and "would not keep the string" in trace and "vltava.coercion.enable" in trace
 
 
 def test_only_the_sinks_own_tables_are_relaxed_and_widened(make_worker, cluster, database, name):
@@ -99,12 +97,11 @@ def test_a_key_that_earlier_releases_respelled_adds_no_second_row(make_worker, c
     send(cluster, name, {"id": ("string", UUID.upper())})
     worker = make_worker().start(evolving(database, name, name))
     expect_respelling(worker, name, "id")
+    assert database.sql(f"SELECT id FROM {name}") == UUID
+    coercing = evolving(database, name, name) | {"vltava.coercion.enable": "true"}
+    assert worker.call("PUT", f"/connectors/{name}/config", coercing)[0] == 200
     send(cluster, name, {"id": ("string", OTHER_UUID.upper())})
     expect_rows(database, f"SELECT id FROM {name} ORDER BY id", f"{UUID}\n{OTHER_UUID}")
-    # As the gap advises. The record stands for the snapshot.
-    database.sql(f"ALTER TABLE {name} ALTER id TYPE text")
-    send(cluster, name, {"id": ("string", UUID.upper())})
-    expect_rows(database, f"SELECT id FROM {name} WHERE id <> lower(id)", UUID.upper())
 
 
 @pytest.mark.long
@@ -123,7 +120,7 @@ def test_captured_text_is_not_respelled_and_a_reread_column_is_no_gap(make_worke
         INSERT INTO {name} VALUES (2, 2.50, '{UUID.upper()}')""")
     expect_respelling(worker, other, "token")
     expect_rows(database, f"SELECT * FROM {own} ORDER BY id", f"1|1.10|{UUID}|7\n2|2.50|{UUID.upper()}|7")
-    assert [worker.task(connector)["gaps"] for connector in (name, own, other)] == [0, 0, 1]
+    assert [worker.task(connector)["gaps"] for connector in (name, own, other)] == [0, 0, 0]
 
 
 @pytest.mark.long

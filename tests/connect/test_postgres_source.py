@@ -154,12 +154,13 @@ def test_usual_settings(make_worker, cluster, database, name):
     january, july = 1704153600000, 1719878400000
     tuned = f"{database.url}?reWriteBatchedInserts=true&connectTimeout=10&options=-c%20work_mem=8MB"
     by_pattern = {"table_whitelist": "", "table_include_list": rf"{name}\..*", "table_exclude_list": ".*p,.*later"}
+    in_millis = BY_TIME | {"timestamp_granularity": "connect_logical"}
     cases = [
         ({"connection_url": tuned, "connection_sslmode": "require", "catalog_pattern": "postgres"}, "id", [1, 2]),
         ({"incrementing_column_name": "", "table_whitelist": f"{name}.t,{name}.later"}, "id", [1, 2]),
         ({"incrementing_column_name": "ID", "quote_sql_identifiers": "never", "query_suffix": "LIMIT 1"}, "id", [1, 2]),
-        ({**BY_TIME, "db_timezone": "Europe/Prague"}, "at", [january - 3_600_000, july - 7_200_000]),
-        ({**BY_TIME, "db_timezone": "GMT+01:30"}, "at", [january - 5_400_000, july - 5_400_000]),
+        ({**in_millis, "db_timezone": "Europe/Prague"}, "at", [january - 3_600_000, july - 7_200_000]),
+        ({**BY_TIME, "db_timezone": "GMT+01:30"}, "at", ["2024-01-01T22:30:00.000001Z", "2024-07-01T22:30:00.000000Z"]),
         ({**BY_TIME, "timestamp_initial": january + 1}, "id", [2]),
         ({"timestamp_granularity": "micros_long"}, "at", [january * 1000 + 1, july * 1000]),
         ({"timestamp_granularity": "nanos_string"}, "at", [f"{january}001000", f"{july}000000"]),
@@ -178,7 +179,6 @@ def test_usual_settings(make_worker, cluster, database, name):
     for number, (settings, field, expected) in enumerate(cases):
         assert [row[field] for row in rows(cluster, f"{name}{number}-t", len(expected))] == expected, settings
     assert ids(cluster, f"{name}p-p1", 1) == [1]
-    assert "loses its microseconds" in wait_for_task(worker, "c0", "gaps")["last_gap"]["message"]
     database.sql(f"CREATE TABLE {name}.later AS SELECT 1 AS n; ALTER TABLE {name}.later ADD id serial")
     assert ids(cluster, f"{name}1-later", 1) == [1]
 

@@ -72,13 +72,6 @@ class Kind:
     type: str
     family: str
     values: list[str]
-    #: Whether Connect's logical types cut its digits. `test_postgres_source.py` has the report of that.
-    has_micros: bool = False
-
-    @property
-    def is_encoded(self):
-        """Whether only a schema tells what its JSON means."""
-        return self.type in ("date", "bytea")
 
     @property
     def foreign(self):
@@ -185,11 +178,11 @@ def kinds():
         Kind("date", "instant", draw(day, "infinity", "4714-11-24 BC", "0001-01-01", "1582-10-10", "5874897-12-31")),
         Kind("timestamp(3)", "instant", instants(3)),
         Kind("timestamptz(3)", "instant", instants(3, zones)),
-        Kind("timestamp", "instant", instants(6), has_micros=True),
-        Kind("timestamptz", "instant", instants(6, zones), has_micros=True),
+        Kind("timestamp", "instant", instants(6)),
+        Kind("timestamptz", "instant", instants(6, zones)),
         Kind("text", "instant", [*instants(6, zones), "2024-01-01T00:00:00+02:00", "2024-01-01 24:00:00"]),
         Kind("time(3)", "time", draw(lambda: clock(3), "00:00", "24:00", "23:59:59.999")),
-        Kind("time", "time", draw(lambda: clock(6), "23:59:59.999999"), has_micros=True),
+        Kind("time", "time", draw(lambda: clock(6), "23:59:59.999999")),
         Kind("interval", "interval", draw(interval, "0", "178000000 years", "-0.000001 s", "1 day -1 hour", "90 s")),
         Kind("text", "text", draw(text, "", "null", "twelve chars   ", "x" * 64, "\\x00")),
         Kind("numeric[]", "numbers", draw(lambda: f"{{{decimal(3, 4)},NULL}}", "{}", "{{1,2},{3,4}}", "{16777217}")),
@@ -294,7 +287,7 @@ def takes(route, kind):
     if route == "string":
         # The converter prints logical types and bytes as Java does. Other strings need no further cases.
         return kind.family != "other" and kind.type not in ("time(3)", "date")
-    return not (route == "logical" and kind.has_micros)
+    return True
 
 
 def may_be_refused(route, kind, value):
@@ -304,7 +297,7 @@ def may_be_refused(route, kind, value):
         (has_no_logical_value and kind.type != "text")
         or (value == "NaN" and kind.type == "numeric(18,2)")
         or (route == "best_fit" and kind.type == "numeric(18,2)" and len(value.strip("-")) > 16)
-        or (route == "plain" and kind.type == "date")
+        or (route == "logical" and kind.type == "timestamp" and value.startswith("294276"))
         or (route == "bytes" and kind.type != "bytea")
     )
 
@@ -355,13 +348,11 @@ def test_a_value_is_equal_or_refused(make_worker, database, route):
         counts.append(f'(SELECT count(*) FROM {route}."{route}-t{number}")')
         absent.append(f"SELECT {number}, id FROM {tables} WHERE id < 1000 AND b.id IS NULL")
         for column, target in enumerate(kind.targets[: 1 if is_single else None]):
-            # Without a schema, the topic holds a count of days or base64, and a text column gets just that.
-            if not (route == "plain" and kind.is_encoded and target in TEXTS):
-                original, copy = f"a.c{column}", f"b.c{column}"
-                changed.append(
-                    f"SELECT {literal(f'{kind.type} to {target}')}, {original}::text, {copy}::text FROM {tables} "
-                    f"WHERE b.id / 1000 = {column} AND {is_equal(kind, target, original, copy)} IS NOT TRUE"
-                )
+            original, copy = f"a.c{column}", f"b.c{column}"
+            changed.append(
+                f"SELECT {literal(f'{kind.type} to {target}')}, {original}::text, {copy}::text FROM {tables} "
+                f"WHERE b.id / 1000 = {column} AND {is_equal(kind, target, original, copy)} IS NOT TRUE"
+            )
     assert database.sql(";\n".join(changed)) == ""
     refused = [map(int, line.split("|")) for line in database.sql(";\n".join(absent)).splitlines()]
     refused = [(KINDS[number], KINDS[number].values[n]) for number, n in refused]

@@ -132,13 +132,14 @@ def test_a_misspelt_field_is_reported(make_worker, cluster, database, name):
 
 
 @pytest.mark.long
-def test_a_field_that_its_envelope_does_not_declare_is_dropped_with_a_warning(make_worker, cluster, tmp_path, name):
+def test_a_field_that_its_envelope_does_not_declare_stops_the_sink(make_worker, cluster, tmp_path, name):
     schema = {"type": "struct", "fields": [{"field": "a", "type": "int8"}]}
     write_pairs(cluster, name, encoded((None, {"schema": schema, "payload": {"a": a, "b": 2}}) for a in (1, 2)))
-    settings = {"errors.tolerance": "all", "value.converter.decimal.format": "NUMERIC"}
-    worker = make_worker().start(file_sink(name, tmp_path / "out") | settings)
-    expect_text(tmp_path / "out", "Struct{a=1}\nStruct{a=2}\n")
+    writer = file_sink(name, tmp_path / "out")
+    worker = make_worker().start(writer | {"value.converter.decimal.format": "NUMERIC"})
+    assert 'the schema lacks the field "b"' in worker.wait_for_failure(f"{name}-sink")["trace"]
     (warning,) = worker.task(f"{name}-sink")["warnings"]
     assert "decimal.format has no effect" in warning
-    worker.stop()
-    assert worker.log_text().count('drops the field "b"') == 1
+    lossy = {"value.converter": "JsonConverter", "value.converter.vltava.allow.lossy.conversion": "true"}
+    assert worker.call("PUT", f"/connectors/{name}-sink/config", writer | lossy)[0] == 200
+    expect_text(tmp_path / "out", "Struct{a=1}\nStruct{a=2}\n")

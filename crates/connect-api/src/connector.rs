@@ -6,6 +6,7 @@ use std::panic::{RefUnwindSafe, UnwindSafe};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 
+use crate::format::FormatCheck;
 use crate::redelivery::Recoverable;
 use crate::{Config, ConfigError, Offsets, Record, Setting};
 
@@ -41,6 +42,9 @@ pub trait Source: Send + Sized + 'static {
     /// As `attach_key_check`, for keys whose bytes change with every converter.
     #[doc(hidden)]
     fn attach_key_bytes_check(&mut self, _check: KeyCheck) {}
+
+    #[doc(hidden)]
+    fn attach_format_check(&mut self, _check: FormatCheck) {}
 
     /// Measures the bytes of write-ahead log that a database keeps for the connector, also without a task.
     fn retained_wal(&self) -> Option<BoxStream<'static, Option<u64>>> {
@@ -96,6 +100,8 @@ pub struct Rejection {
     pub index: usize,
     pub position: Position,
     pub cause: String,
+    /// Whether `errors.tolerance=all` skips it.
+    pub is_tolerable: bool,
 }
 
 /// See [`SourceBatch::set_positions`].
@@ -109,7 +115,15 @@ impl SourceBatch {
     /// Reports input that cannot become a record, after the records pushed so far. `errors.tolerance` decides whether
     /// the worker skips it or stops the task, so the source continues, and `offsets` covers this input too.
     pub fn reject(&mut self, position: Position, cause: impl fmt::Display) {
-        self.rejections.push(Rejection { index: self.records.len(), position, cause: format!("{cause:#}") });
+        let cause = format!("{cause:#}");
+        self.rejections.push(Rejection { index: self.records.len(), position, cause, is_tolerable: true });
+    }
+
+    /// As [`SourceBatch::reject`], for valid input that waits for a setting. Skipping it would lose whole rows.
+    #[doc(hidden)]
+    pub fn stop_at(&mut self, position: Position, cause: impl fmt::Display) {
+        let cause = format!("{cause:#}");
+        self.rejections.push(Rejection { index: self.records.len(), position, cause, is_tolerable: false });
     }
 
     /// Reports input that is lost and cannot be read again. The worker logs it, counts it and shows it in the status.

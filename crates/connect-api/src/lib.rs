@@ -9,6 +9,8 @@ mod config;
 mod connector;
 mod data;
 mod file_access;
+#[doc(hidden)]
+pub mod format;
 pub mod mask;
 pub mod number;
 mod offsets;

@@ -93,6 +93,14 @@ pub fn parse_iso(text: &str) -> Option<i64> {
     })
 }
 
+/// The nanoseconds since 1970 of a string whose schema says that it is an instant in ISO 8601.
+pub fn parse_zoned(text: &str, schema: Option<&Schema>) -> Option<i128> {
+    if schema?.name.as_deref()?.strip_prefix(DEBEZIUM_PACKAGE)? != "ZonedTimestamp" {
+        return None;
+    }
+    Some(text.parse::<jiff::Timestamp>().ok()?.as_nanosecond())
+}
+
 fn civil(millis: i64) -> anyhow::Result<DateTime> {
     let instant =
         jiff::Timestamp::from_millisecond(millis).ok().context("the time is outside the years -9999 to 9999")?;

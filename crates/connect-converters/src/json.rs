@@ -1,19 +1,19 @@
 //! Kafka's JSON converter. Records share few schemas, so a schema's text is written and parsed once.
 
 mod decimal;
+pub mod field_types;
 mod options;
 mod read;
 mod write;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
 use bytes::{Bytes, BytesMut};
-use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use vltava_connect_api::{Config, ConfigError, Data, Kind, Schema, SchemaCache, Setting, Value};
+use vltava_protocol::batch::RecordHeader;
 
 pub use decimal::unscaled_bytes;
 use options::Options;
@@ -29,12 +29,11 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "true",
         "Whether a schema's default replaces null.",
     ),
+    Setting::with_default(LOSSY, Kind::Boolean, "false", "Whether a field that the schema lacks is dropped."),
     Setting::superseded("schemas.cache.size", "the cache has a fixed size"),
 ];
 
-/// The limits on the warnings about undeclared fields.
-const MAX_REPORTED_FIELDS: usize = 100;
-const MAX_REPORTED_NAME_BYTES: usize = 200;
+const LOSSY: &str = "vltava.allow.lossy.conversion";
 
 /// Encoded records are slices of a buffer of about this size.
 const BUFFER_BYTES: usize = 64 * 1024;
@@ -44,6 +43,7 @@ const PLAIN: Options = Options {
     replace_null_with_default: false,
     keeps_captured_nulls: true,
     is_captured: false,
+    drops_undeclared: false,
 };
 
 const NO_SCHEMA_PREFIX: &[u8] = br#"{"schema":null,"payload":"#;
@@ -58,8 +58,8 @@ pub(crate) struct JsonConverter {
     encoded: SchemaCache<BytesMut>,
     /// The same for the schema last decoded.
     decoded: Option<(String, Option<Arc<Schema>>)>,
-    /// The undeclared fields that were dropped with a warning.
-    reported_fields: Mutex<BTreeSet<String>>,
+    /// Without an envelope, the header of [`field_types`] for each schema in use.
+    field_types: SchemaCache<Option<RecordHeader>>,
 }
 
 #[derive(Deserialize)]
@@ -79,6 +79,7 @@ impl JsonConverter {
             replace_null_with_default: config.flag("replace.null.with.default")?,
             keeps_captured_nulls: config.is_defaulted("replace.null.with.default"),
             is_captured: false,
+            drops_undeclared: config.flag(LOSSY)?,
         };
         let fixed_schema = config.get("schema.content").map(|text| read::schema(text, options, 0)).transpose();
         let fixed_schema = fixed_schema.map_err(|error| config.invalid("schema.content", format!("{error:#}")))?;
@@ -92,7 +93,7 @@ impl JsonConverter {
             buffer: BytesMut::new(),
             encoded: SchemaCache::default(),
             decoded: None,
-            reported_fields: Mutex::default(),
+            field_types: SchemaCache::default(),
         })
     }
 
@@ -102,6 +103,16 @@ impl JsonConverter {
 
     pub(crate) const fn set_captured(&mut self, is_captured: bool) {
         self.options.is_captured = is_captured;
+    }
+
+    /// The header that explains JSON without a schema, if it needs one.
+    pub(crate) fn field_types(&mut self, data: &Data, is_key: bool) -> anyhow::Result<Option<RecordHeader>> {
+        match &data.schema {
+            Some(schema) if !self.has_envelope => {
+                self.field_types.get(schema, || field_types::header(schema, is_key)).cloned()
+            }
+            _ => Ok(None),
+        }
     }
 
     pub(crate) fn encode(&mut self, data: &Data) -> anyhow::Result<Option<Bytes>> {
@@ -137,14 +148,14 @@ impl JsonConverter {
         let text = str::from_utf8(bytes).with_context(not_json)?;
         if let Some((prefix, schema)) = &self.decoded
             && let Some(payload) = text.strip_prefix(prefix).and_then(|rest| rest.strip_suffix('}'))
-            && let Ok(value) = self.payload(payload, schema.as_deref())
+            && let Ok(value) = read::value(payload, schema.as_deref(), self.options, 0)
         {
             return Ok(Data { schema: schema.clone(), value });
         }
         let text = serde_json::from_str::<&RawValue>(text).with_context(not_json)?.get();
         if !self.has_envelope || self.fixed_schema.is_some() {
             let schema = self.fixed_schema.clone();
-            return Ok(Data { value: read::value(text, schema.as_deref(), self.options, &|_| {}, 0)?, schema });
+            return Ok(Data { value: read::value(text, schema.as_deref(), self.options, 0)?, schema });
         }
         let Some(envelope) = serde_json::from_str::<Envelope<'_>>(text).ok().filter(|_| text.starts_with('{')) else {
             bail!(
@@ -158,19 +169,7 @@ impl JsonConverter {
             (_, text) => Some(read::schema(text, self.options, 0).context("invalid schema")?),
         };
         self.decoded = Some((prefix, schema.clone()));
-        Ok(Data { value: self.payload(envelope.payload.get(), schema.as_deref())?, schema })
-    }
-
-    /// As in Kafka, a field that the envelope's schema does not declare is dropped.
-    fn payload(&self, text: &str, schema: Option<&Schema>) -> anyhow::Result<Value> {
-        let report = |name: &str| {
-            let name = &name[..name.floor_char_boundary(MAX_REPORTED_NAME_BYTES)];
-            let mut reported = self.reported_fields.lock();
-            if reported.len() < MAX_REPORTED_FIELDS && reported.insert(name.to_owned()) {
-                tracing::warn!("JsonConverter drops the field {name:?}, which its envelope's schema does not declare");
-            }
-        };
-        read::value(text, schema, self.options, &report, 0)
+        Ok(Data { value: read::value(envelope.payload.get(), schema.as_deref(), self.options, 0)?, schema })
     }
 }
 
@@ -189,7 +188,7 @@ pub fn to_text(value: &Value, schema: Option<&Schema>) -> anyhow::Result<BytesMu
 
 /// Reads what [`to_text`] writes.
 pub fn from_text(text: &str, schema: Option<&Schema>) -> anyhow::Result<Value> {
-    read::value(text, schema, PLAIN, &|_| {}, 0)
+    read::value(text, schema, PLAIN, 0)
 }
 
 #[cfg(test)]
@@ -277,20 +276,17 @@ mod tests {
     }
 
     #[test]
-    fn a_field_that_the_envelope_does_not_declare_is_dropped_and_reported() {
+    fn a_field_that_the_schema_lacks_is_dropped_only_on_request() {
         let schema = r#"{"type":"struct","fields":[{"type":"int8","optional":false,"field":"a"}],"optional":false}"#;
-        let (wide, narrow) = (r#"{"a":1,"b":2}"#, Ok(envelope(schema, r#"{"a":1}"#)));
-        assert_eq!(copy("", &envelope(schema, wide)), narrow);
-        assert_eq!(copy(&format!("schema.content={schema}"), wide), narrow);
-
-        let mut converter = converter("");
-        let mut reported = |payload: &str| {
-            converter.decode(envelope(schema, payload).as_bytes(), "v").unwrap();
-            converter.reported_fields.lock().len()
-        };
-        assert_eq!([r#"{"a":1,"b":null}"#, wide, wide].map(&mut reported), [0, 1, 1]);
-        let most = (0..2 * MAX_REPORTED_FIELDS).map(|name| reported(&format!(r#"{{"a":1,"{name}":2}}"#))).max();
-        assert_eq!(most, Some(MAX_REPORTED_FIELDS));
+        let wide = r#"{"a":1,"b":2}"#;
+        let narrow = Ok(envelope(schema, r#"{"a":1}"#));
+        assert_eq!(copy("", &envelope(schema, r#"{"a":1,"b":null}"#)), narrow);
+        for (settings, text) in
+            [(String::new(), envelope(schema, wide)), (format!("schema.content={schema}"), wide.to_owned())]
+        {
+            assert!(copy(&settings, &text).unwrap_err().contains(LOSSY));
+            assert_eq!(copy(&format!("{settings} {LOSSY}=true"), &text), narrow);
+        }
     }
 
     #[test]

@@ -133,6 +133,9 @@ impl Converter {
         headers: &mut Vec<RecordHeader>,
     ) -> anyhow::Result<Option<Bytes>> {
         self.note_capture(headers);
+        if let Format::Json(converter) = &mut self.format {
+            headers.extend(converter.field_types(&data, self.setting == KEY).context(self.setting)?);
+        }
         let Format::Registry(converter) = &mut self.format else { return self.encode(data) };
         converter.remove_schema_header(headers);
         converter.encode(topic, data).await.context(self.setting)

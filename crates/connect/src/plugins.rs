@@ -2,6 +2,7 @@
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
+use vltava_connect_api::format::FormatCheck;
 use vltava_connect_api::redelivery::Recoverable;
 use vltava_connect_api::{
     Config, ConfigError, JAVA_WORKERS, KeyCheck, Offsets, Record, Setting, Sink, SinkError, Source, SourceBatch,
@@ -103,6 +104,7 @@ pub(crate) trait AnySource: Send {
     fn resume(&mut self, offsets: &Offsets) -> anyhow::Result<()>;
     fn poll(&mut self) -> BoxFuture<'_, anyhow::Result<SourceBatch>>;
     fn attach(&mut self, worker: &Config, is_exactly_once: bool, key_check: KeyCheck, key_bytes_check: KeyCheck);
+    fn attach_format_check(&mut self, check: FormatCheck);
     fn on_commit(&mut self, offsets: &Offsets);
     fn on_stop(&mut self, committed: &Offsets) -> Offsets;
     fn retained_wal(&self) -> Option<BoxStream<'static, Option<u64>>>;
@@ -121,6 +123,10 @@ impl<S: Source> AnySource for S {
         Source::attach(self, worker, is_exactly_once);
         Source::attach_key_check(self, key_check);
         Source::attach_key_bytes_check(self, key_bytes_check);
+    }
+
+    fn attach_format_check(&mut self, check: FormatCheck) {
+        Source::attach_format_check(self, check);
     }
 
     fn on_commit(&mut self, offsets: &Offsets) {

@@ -36,6 +36,7 @@ mod store;
 mod supervisor;
 mod target_state;
 mod topic_creation;
+mod topic_format;
 
 use std::sync::Arc;
 

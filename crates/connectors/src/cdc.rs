@@ -17,3 +17,4 @@ mod withholding;
 
 pub(crate) use records::options::placeholder;
 pub use source::ChangeSource;
+pub(crate) use values::temporal::{Form, Temporal};

@@ -11,6 +11,8 @@ pub(super) struct Options {
     pub(super) keeps_captured_nulls: bool,
     /// Whether the current record's headers mark it as captured.
     pub(super) is_captured: bool,
+    /// Whether a field that its struct does not declare is dropped, as in Kafka.
+    pub(super) drops_undeclared: bool,
 }
 
 impl Options {

@@ -10,6 +10,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use vltava_connect_api::{Field, Fields, Schema, Type, Value};
 
+use super::LOSSY;
 use super::decimal::{self, Decimal};
 use super::options::Options;
 use super::write::{holds, type_name};
@@ -40,16 +41,9 @@ pub(super) fn schema(text: &str, options: Options, depth: usize) -> anyhow::Resu
 }
 
 /// Fails unless `text` is one JSON value that fits the schema. Errors do not quote it.
-/// `on_drop` receives the name of each field that has a value and that its struct does not declare.
-pub(super) fn value(
-    text: &str,
-    schema: Option<&Schema>,
-    options: Options,
-    on_drop: &dyn Fn(&str),
-    depth: usize,
-) -> anyhow::Result<Value> {
+pub(super) fn value(text: &str, schema: Option<&Schema>, options: Options, depth: usize) -> anyhow::Result<Value> {
     ensure!(depth < MAX_DEPTH, "the value is nested more than {MAX_DEPTH} levels deep");
-    let member = |text: &RawValue, schema: Option<&Schema>| value(text.get(), schema, options, on_drop, depth + 1);
+    let member = |text: &RawValue, schema: Option<&Schema>| value(text.get(), schema, options, depth + 1);
     let kind = schema.map(|schema| &schema.kind);
     let decimal = schema.filter(|schema| schema.kind == Type::Bytes && schema.is_named(Schema::DECIMAL));
     let mismatch = || format!("expected {}", kind.map_or("a JSON value", type_name));
@@ -93,16 +87,18 @@ pub(super) fn value(
         (Some(b'{'), Some(Type::Struct(fields))) => {
             let members: IndexMap<String, &RawValue> = serde_json::from_str(text)?;
             let mut values = Fields::with_capacity(fields.len());
-            let options = options.for_fields_of(schema);
+            let field_options = options.for_fields_of(schema);
             for Field { name, schema } in fields {
                 let text = members.get(&**name).copied().unwrap_or(RawValue::NULL);
-                let read = value(text.get(), Some(schema), options(schema), on_drop, depth + 1);
+                let read = value(text.get(), Some(schema), field_options(schema), depth + 1);
                 values.insert(Arc::clone(name), read.with_context(|| format!("field {name:?}"))?);
             }
             for (name, text) in &members {
-                if !values.contains_key(name.as_str()) && text.get() != "null" {
-                    on_drop(name);
-                }
+                ensure!(
+                    values.contains_key(name.as_str()) || text.get() == "null" || options.drops_undeclared,
+                    "the schema lacks the field {:?}; add it, or set the converter's {LOSSY}=true to drop it",
+                    format!("{name:.100}")
+                );
             }
             Value::Object(Box::new(values))
         }
@@ -172,7 +168,6 @@ fn named_schema(text: &str, options: Options, depth: usize) -> anyhow::Result<(O
     let SchemaText { optional, name, version, doc, parameters, .. } = read;
     let mut schema = Schema::new(kind).with_optional(optional).with_name(name).with_version(version).with_doc(doc);
     schema.parameters = parameters.unwrap_or_default();
-    schema.default =
-        read.default.map(|text| value(text.get(), Some(&schema), options, &|_| {}, depth + 1)).transpose()?;
+    schema.default = read.default.map(|text| value(text.get(), Some(&schema), options, depth + 1)).transpose()?;
     Ok((read.field, Arc::new(schema)))
 }

@@ -115,7 +115,7 @@ pub fn holds(kind: &Type, number: i64) -> bool {
     }
 }
 
-fn schema(out: &mut BytesMut, of: &Schema, field: Option<&str>, options: Options) -> anyhow::Result<()> {
+pub(super) fn schema(out: &mut BytesMut, of: &Schema, field: Option<&str>, options: Options) -> anyhow::Result<()> {
     write!(out, r#"{{"type":"{}""#, type_name(&of.kind))?;
     match &of.kind {
         Type::Array(items) => schema(next_key(out, "items"), items, None, options)?,

@@ -80,7 +80,8 @@ impl SchemaReader<'_> {
             _ if self.enclosing.contains(message) => metadata::json_text(),
             (_, full_name) => {
                 let name = if self.mapping.full_names { full_name } else { message.name() };
-                let name = change_event_name(message).unwrap_or_else(|| name.to_owned());
+                let name =
+                    change_event_name(message).or_else(|| debezium_name(message)).unwrap_or_else(|| name.to_owned());
                 self.enclosing.push(message.clone());
                 let fields = self.fields(message)?;
                 self.enclosing.pop();
@@ -259,6 +260,25 @@ fn change_event_name(message: &MessageDescriptor) -> Option<String> {
         Some(parent) => (is_envelope(&parent) && is_row_of(&parent)).then(|| format!("{package}.Value")),
         None => (is_envelope(message) || message.name() == "Value").then(|| message.full_name().to_owned()),
     }
+}
+
+/// The full name of one of Debezium's structs, of which its message keeps only the last part.
+fn debezium_name(message: &MessageDescriptor) -> Option<String> {
+    const STRUCTS: [(&str, &str, &[&str]); 6] = [
+        ("", "VariableScaleDecimal", &["scale", "value"]),
+        ("geometry.", "Point", &["x", "y", "wkb", "srid"]),
+        ("geometry.", "Line", &["a", "b", "c"]),
+        ("geometry.", "Circle", &["center", "radius"]),
+        ("geometry.", "Geometry", &["wkb", "srid", "extensions"]),
+        ("geometry.", "Geography", &["wkb", "srid"]),
+    ];
+    // A name that repeats in its scope ends with underscores.
+    let (package, name, fields) = STRUCTS.into_iter().find(|it| it.1 == message.name().trim_end_matches('_'))?;
+    let has_fields =
+        message.fields().len() == fields.len() && fields.iter().all(|name| message.get_field_by_name(name).is_some());
+    let is_in_row = std::iter::successors(message.parent_message(), MessageDescriptor::parent_message)
+        .any(|outer| change_event_name(&outer).is_some());
+    (has_fields && is_in_row).then(|| format!("io.debezium.data.{package}{name}"))
 }
 
 /// The only field of one of Google's wrappers. A schema for plain keys or values declares the wrapper itself.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anyhow::ensure;
 use vltava_connect_api::{Data, Field, Fields, Kind, Record, Schema, SchemaCache, Setting, Type, Value, text_fields};
+use vltava_connect_converters::json::field_types;
 
 use super::interface::{Arguments, Built, REPLACE_NULL, Target, Transform};
 use super::structs::{fields, member, with_fields};
@@ -169,6 +170,7 @@ impl Transform for ReplaceField {
             *schema = Arc::clone(self.schemas.get(schema, derive)?);
         }
         text_fields::rename(record, &renames);
+        field_types::rename(record, &renames);
         Ok(())
     }
 }

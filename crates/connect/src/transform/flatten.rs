@@ -5,6 +5,7 @@ use std::sync::Arc;
 use anyhow::{bail, ensure};
 use vltava_connect_api::change_event::is_row;
 use vltava_connect_api::{Field, Fields, Kind, Record, Schema, SchemaCache, Setting, Type, Value, text_fields};
+use vltava_connect_converters::json::field_types;
 
 use super::interface::{Arguments, Built, Target, Transform};
 use super::structs::{fields, with_fields};
@@ -38,6 +39,7 @@ impl Transform for Flatten {
                 }
             }
             text_fields::rename(record, &renames);
+            field_types::rename(record, &renames);
         }
         let data = self.target.of(record);
         if data.value == Value::Null {

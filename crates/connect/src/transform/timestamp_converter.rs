@@ -145,6 +145,7 @@ impl Conversion {
             }
             // Kafka rounds toward 1970 here.
             (Value::Int(number), None) => i128::from(*number) * unix_unit / milli * milli,
+            (Value::String(text), _) if let Some(nanos) = time::parse_zoned(text, schema) => nanos,
             (Value::String(text), _) => self.parse(text).or_else(|error| {
                 let millis = time::parse_iso(text).filter(|_| schema.is_none());
                 millis.map(|millis| i128::from(millis) * milli).ok_or(error)

@@ -21,6 +21,7 @@ use super::pipeline::Stages;
 use super::refusals::{Refusals, Replay};
 use super::source_options::SourceOptions;
 use super::source_output::Output;
+use super::topic_format;
 use crate::plugins::AnySource;
 
 /// An idle task commits after this time, however long the commit interval is.
@@ -81,6 +82,7 @@ pub(super) async fn run(
     let key_check = context.clients.key_check(stages.key_converter.writes_schemas(), stages.transforms.routes());
     let key_bytes_check = context.clients.key_check(true, stages.transforms.routes());
     source.attach(&context.worker.config.values, output.is_transactional(), key_check, key_bytes_check);
+    source.attach_format_check(topic_format::check(&context.clients, stages.transforms.routes()));
     source.resume(&offsets)?;
     let mut task = SourceTask {
         context,
@@ -309,8 +311,9 @@ impl SourceTask<'_> {
 
     /// Skips a record, or fails after it has delivered the records before it.
     async fn reject(&mut self, delivery: &mut Delivery, rejection: Rejection) -> anyhow::Result<()> {
-        let Rejection { index, position: Position { description, resume, .. }, cause } = rejection;
-        let Err(error) = self.context.skip(self.stages.tolerates_errors, format!("{description}: {cause}")) else {
+        let Rejection { index, position: Position { description, resume, .. }, cause, is_tolerable } = rejection;
+        let is_skipped = is_tolerable && self.stages.tolerates_errors;
+        let Err(error) = self.context.skip(is_skipped, format!("{description}: {cause}")) else {
             return Ok(());
         };
         let resume = resume.filter(|offsets| !offsets.is_empty());
@@ -358,6 +361,6 @@ impl Delivery {
             let (number, count, offsets) = (index + 1, self.count, serde_json::json!(self.offsets));
             Position::new(format!("record {number} of {count} for topic {topic} before source offsets {offsets}"), None)
         });
-        Rejection { index, position, cause }
+        Rejection { index, position, cause, is_tolerable: true }
     }
 }

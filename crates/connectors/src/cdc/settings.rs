@@ -81,10 +81,20 @@ pub(super) const SETTINGS: &[Setting] = &[
         "adaptive, adaptive_time_microseconds, connect, isostring, microseconds or nanoseconds.",
     ),
     Setting::with_default("binary.handling.mode", String, "bytes", "bytes, base64, base64-url-safe or hex."),
-    Setting::with_default("interval.handling.mode", String, "numeric", "numeric or string."),
+    Setting::with_default(
+        "interval.handling.mode",
+        String,
+        "numeric",
+        "numeric or string. A new connector with empty topics uses string.",
+    ),
     Setting::with_default("hstore.handling.mode", String, "json", "json or map."),
     Setting::with_default("money.fraction.digits", Long, "2", "The scale of money."),
-    Setting::with_default("include.unknown.datatypes", Boolean, "false", "Whether other types become binary text."),
+    Setting::with_default(
+        "include.unknown.datatypes",
+        Boolean,
+        "false",
+        "Whether other types become binary text. Unless it is set, a new connector with empty topics writes strings.",
+    ),
     Setting::with_default(
         "unavailable.value.placeholder",
         String,

@@ -8,6 +8,7 @@ use futures::stream::BoxStream;
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::timeout;
+use vltava_connect_api::format::FormatCheck;
 use vltava_connect_api::{Config, ConfigError, KeyCheck, Offsets, Setting, Source, SourceBatch};
 use vltava_connect_converters::{self as converter, Converter};
 
@@ -33,6 +34,7 @@ pub struct ChangeSource {
     worker: Config,
     is_exactly_once: bool,
     key_checks: KeyChecks,
+    format_check: Option<FormatCheck>,
     prefix: String,
     state: State,
     requests: Requests,
@@ -81,6 +83,7 @@ impl Source for ChangeSource {
             worker,
             is_exactly_once: false,
             key_checks: KeyChecks::default(),
+            format_check: None,
             prefix,
             state,
             requests,
@@ -97,6 +100,10 @@ impl Source for ChangeSource {
 
     fn attach_key_bytes_check(&mut self, check: KeyCheck) {
         self.key_checks.bytes = Some(check);
+    }
+
+    fn attach_format_check(&mut self, check: FormatCheck) {
+        self.format_check = Some(check);
     }
 
     fn retained_wal(&self) -> Option<BoxStream<'static, Option<u64>>> {
@@ -187,10 +194,14 @@ impl ChangeSource {
         options.policy.is_exactly_once = self.is_exactly_once;
         let converters = if self.config.get(converter::VALUE).is_some() { &self.config } else { &self.worker };
         options.replaces_nulls = converters.flag(REPLACES_NULLS).ok();
-        let (database, options) = (Database::new(&self.config, &options)?, Arc::new(options));
-        let events = Events::new(Arc::clone(&options), Converter::new(converter::HEADER, &self.config, &self.worker)?)?;
+        let database = Database::new(&self.config, &options)?;
+        let header_converter = Converter::new(converter::HEADER, &self.config, &self.worker)?;
+        let check = self.format_check.clone();
         let ((waits, wait), signals) = (watch::channel(None), self.requests.signals.clone());
         let outcome = async move {
+            options.modes.format = start::choose_format(&database, &options, stored.as_ref(), check.as_ref()).await?;
+            let options = Arc::new(options);
+            let events = Events::new(Arc::clone(&options), header_converter)?;
             let mut batch = SourceBatch::default();
             let request = start::Request { options, database, events, signals, waits };
             Ok((request.start(stored, &mut batch).await?, batch))

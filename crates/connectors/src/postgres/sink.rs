@@ -17,6 +17,7 @@ pub(super) mod selection;
 pub(super) mod spelling;
 pub(super) mod sql;
 pub(super) mod statement;
+pub(super) mod untyped;
 
 use std::collections::{HashMap, HashSet};
 use std::pin::Pin;
@@ -28,6 +29,7 @@ use futures::future::{MaybeDone, maybe_done, try_join_all};
 use tokio_postgres::error::SqlState;
 use vltava_connect_api::change_event::{self, NEW_KEY, OLD_KEY};
 use vltava_connect_api::{Config, ConfigError, Kind, Record, Setting, Sink, SinkError};
+use vltava_connect_converters::json::field_types;
 
 use super::connection::claim::Claim;
 use super::connection::database::Database;
@@ -97,8 +99,7 @@ struct Session {
     unreported_fields: Vec<String>,
     /// The unchecked types that a warning has named.
     reported_types: HashSet<String>,
-    /// The tables and columns that have had a gap for respelled text.
-    respelled_columns: HashSet<(Arc<str>, String)>,
+    field_types: field_types::Reader,
     gaps: Vec<String>,
     moved_rows: MovedRows,
 }
@@ -248,7 +249,7 @@ impl Sink for PostgresSink {
             last_change: None,
             unreported_fields,
             reported_types: HashSet::new(),
-            respelled_columns: HashSet::new(),
+            field_types: field_types::Reader::default(),
             gaps,
             moved_rows: MovedRows::new(self.options.moved_rows_retention),
         });
@@ -343,7 +344,7 @@ impl Session {
             }
             count += 1;
         }
-        losses.extend(self.check_times(&writes).await?);
+        self.check_times(&writes).await?;
         let Some(missed) = self.execute(options, &writes).await? else {
             self.forget();
             return Ok(Done::default());
@@ -426,25 +427,18 @@ impl Session {
         Ok(Some(Alteration { table: plan.table.into(), statements: vec![plan.alter_table(&changes)], needs_lock, gap }))
     }
 
-    /// Rejects a local time that does not exist. An instant keeps its right local time, even if that is ambiguous.
-    async fn check_times(&self, writes: &[Write]) -> Result<Vec<(usize, Loss)>, SinkError> {
+    /// Rejects a local time that does not exist, and an instant whose local time would be read as another instant.
+    async fn check_times(&self, writes: &[Write]) -> Result<(), SinkError> {
         let mut times = Vec::new();
         for write in writes {
             times.extend(write.converted_times.iter().map(|(column, time)| (write.index, column, *time)));
         }
         let moments: Vec<_> = times.iter().map(|(_, _, time)| *time).collect();
-        let mut losses = Vec::new();
-        for moved in zones::moved(&self.connection, &moments).await? {
-            let (index, column, time) = times[moved];
-            if !time.is_instant() {
-                let (problem, setting) = (zones::SKIPPED_TIME, parameters::COERCION.name);
-                let cause = anyhow!("column {column}: {problem}; change the column, or set {setting}=true");
-                return Err(SinkError::Rejected { index, cause });
-            }
-            losses.push((index, Loss::AmbiguousTime));
-        }
-        losses.dedup();
-        Ok(losses)
+        let Some(moved) = zones::moved(&self.connection, &moments).await?.first().copied() else { return Ok(()) };
+        let (index, column, time) = times[moved];
+        let problem = if time.is_instant() { zones::REPEATED_TIME } else { zones::SKIPPED_TIME };
+        let cause = anyhow!("column {column}: {problem}; change the column, or set {}=true", parameters::COERCION.name);
+        Err(SinkError::Rejected { index, cause })
     }
 
     async fn step(&mut self, options: &Options, records: &[Record], index: usize) -> Result<Step, SinkError> {
@@ -452,12 +446,14 @@ impl Session {
         let rejected = |cause| SinkError::Rejected { index, cause };
         let Some(route) = planner.route(record).map_err(rejected)? else { return Ok(Step::Write(Vec::new(), None)) };
         let table = self.table(options, &route).await?;
+        let types = self.field_types.read(record);
         let destination = self.tables.get(&*table);
         let has_column = |name: &str| destination.is_some_and(|it| it.columns.contains_key(name));
         let mut plan = planner.plan(record, &table, has_column).map_err(rejected)?;
         if plan.is_skipped {
             return Ok(Step::Write(Vec::new(), (plan.action == Action::Truncate).then_some(Loss::SkippedTruncation)));
         }
+        untyped::restore(&mut plan, &types, destination, &options.rules).map_err(rejected)?;
         let Some(destination @ Destination { columns, .. }) = destination else {
             return match (options.creates_tables, plan.has_row()) {
                 (true, false) => Ok(Step::Write(Vec::new(), None)),
@@ -497,12 +493,7 @@ impl Session {
         let mut parameters = options.parameters(&plan.cells, columns).map_err(rejected)?;
         let mut converted_times = Vec::new();
         for (cell @ Cell { column, .. }, parameter) in plan.cells.iter().zip(&parameters) {
-            if options.rules.check_spelling(cell, destination).map_err(rejected)?
-                && evolution::holds(cell, &columns[column], &options.rules)
-                && self.respelled_columns.insert((Arc::clone(&table), column.clone()))
-            {
-                self.gaps.push(losses::respelled(&table, column, columns[column].is_key, record));
-            }
+            options.rules.check_spelling(cell, &columns[column]).map_err(rejected)?;
             let times = options.rules.converted_times(parameter, &columns[column]).map_err(rejected)?;
             converted_times.extend(times.into_iter().map(|time| (column.clone(), time)));
         }

@@ -16,10 +16,11 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use tokio::time::{Instant, sleep_until};
 use tokio_postgres::Client;
 use tokio_postgres::types::Type as Sql;
+use vltava_connect_api::format::{Format, FormatCheck};
 use vltava_connect_api::{Config, ConfigError, Kind, Offsets, Setting, Source, SourceBatch};
 
 use super::connection::database::Database;
@@ -29,7 +30,7 @@ use cursor::{Cursor, Limits};
 use horizon::{Horizon, Stall, Transaction, Waits};
 use identity::{Identity, Verdict};
 use samples::Covered;
-use select::{Attribute, Mode, Order, Place};
+use select::{Attribute, Mode, Order, Place, stored_format, with_format};
 use storage::{File, Storage};
 use tables::{Selection, Table};
 
@@ -64,6 +65,10 @@ struct Reader {
     selection: Selection,
     mode: Mode,
     mapping: Mapping,
+    /// Known from the first round that has a table.
+    format: Option<Format>,
+    format_check: Option<FormatCheck>,
+    has_chosen_zone: bool,
     waits: Waits,
     batch_rows: usize,
     poll_interval: Duration,
@@ -177,6 +182,9 @@ impl Source for PostgresSource {
             selection: Selection::new(config)?,
             mode: Mode::new(config)?,
             mapping: Mapping::new(config)?,
+            format: None,
+            format_check: None,
+            has_chosen_zone: !config.is_defaulted(settings::TIME_ZONE.name),
             waits: Waits::new(config)?,
             batch_rows: config.number("batch.max.rows", 1_i32)? as usize,
             poll_interval: config.millis("poll.interval.ms", 1)?,
@@ -198,6 +206,10 @@ impl Source for PostgresSource {
         Ok(Self { database: Database::new(config)?, reader, connection: None })
     }
 
+    fn attach_format_check(&mut self, check: FormatCheck) {
+        self.reader.format_check = Some(check);
+    }
+
     fn resume(&mut self, offsets: &Offsets) -> anyhow::Result<()> {
         for (partition, offset) in offsets.iter() {
             ensure!(
@@ -207,6 +219,7 @@ impl Source for PostgresSource {
             Place::from_offset(offset)?;
             Identity::from_offset(offset)?;
         }
+        self.reader.format = offsets.iter().find_map(|(_, offset)| stored_format(offset));
         self.reader.offsets = offsets.clone();
         Ok(())
     }
@@ -242,6 +255,10 @@ impl Reader {
         } else if self.next_round <= Instant::now() {
             self.next_round = Instant::now() + self.poll_interval;
             self.round = self.selection.tables(client).await?.into_iter().map(Arc::new).collect();
+            if self.format.is_none() && !self.round.is_empty() {
+                let topics = self.round.iter().map(|table| table.topic.to_string()).collect();
+                self.format = Some(Format::choose(!self.offsets.is_empty(), topics, self.format_check.as_ref()).await?);
+            }
             (self.waiting, self.is_recheck) = (Vec::new(), false);
             let relations: HashSet<_> = self.round.iter().map(|table| &table.relation).collect();
             self.states.retain(|relation, _| relations.contains(relation));
@@ -276,11 +293,13 @@ impl Reader {
             if let Some(gap) = blind_spots::null_rows(client, &table, &order).await? {
                 state.once(gap, |gap| batch.report_gap(gap));
             }
-            if let Some(warning) = blind_spots::other_zone(client, &table, &order, &described).await? {
-                state.once(warning, |warning| tracing::warn!("{warning}"));
-            }
         }
         let after = self.start(client, &table, &order, batch).await?;
+        if !self.has_chosen_zone
+            && let Some(problem) = blind_spots::other_zone(client, &table, &order, after, &described).await?
+        {
+            bail!(problem);
+        }
         let horizon = self.horizon(client, &table, &order, after, batch).await?;
         if let (Some(id), Some(identity)) = (order.only_id(), &mut identity) {
             let has_reused_ids = std::mem::take(&mut self.state(&table).has_reused_ids);
@@ -306,7 +325,7 @@ impl Reader {
             }
         }
         let Some(horizon) = horizon else { return Ok(None) };
-        let mut limits = Limits { batch_rows: self.batch_rows, horizon, min_unit_micros: 1 };
+        let mut limits = Limits { batch_rows: self.batch_rows, horizon, min_unit_micros: 1, format: self.format() };
         let not_null: HashSet<_> = attributes.iter().filter(|each| each.is_not_null).map(|each| &*each.name).collect();
         let mut columns = Vec::new();
         for column in &described {
@@ -316,7 +335,7 @@ impl Reader {
                 let warning = format!("column {name:?} of {description} is a date, so rows are read on the next day");
                 self.state(&table).once(warning, |warning| tracing::warn!("{warning}"));
             }
-            columns.push(self.mapping.column(column, !not_null.contains(&*column.name)));
+            columns.push(self.mapping.column(column, !not_null.contains(&*column.name), limits.format));
         }
         Cursor::declare(client, table, identity, columns, &order, after, limits).await.map(Some)
     }
@@ -406,7 +425,7 @@ impl Reader {
     }
 
     fn store(&mut self, table: &Table, place: Place, identity: Identity, batch: &mut SourceBatch) -> Identity {
-        let offset = identity.to_offset(place);
+        let offset = with_format(identity.to_offset(place), self.format());
         self.offsets.insert(table.partition.clone(), offset.clone());
         batch.offsets.insert(table.partition.clone(), offset);
         identity
@@ -433,7 +452,7 @@ impl Reader {
         // Without an offset, a restart would take a later time and skip the rows in between.
         let place = Place { timestamp_micros: Some(micros), incrementing: None };
         self.initial = Initial::Now(Some(micros));
-        batch.offsets.insert(table.partition.clone(), place.to_offset());
+        batch.offsets.insert(table.partition.clone(), with_format(place.to_offset(), self.format()));
         Ok(place)
     }
 
@@ -477,13 +496,7 @@ impl Reader {
     }
 
     async fn fetch(&mut self, client: &Client, mut cursor: Cursor) -> anyhow::Result<SourceBatch> {
-        let mut batch = cursor.next_batch(client).await?;
-        for column in &mut cursor.columns {
-            if let Some(loss) = column.take_loss() {
-                let gap = format!("column {:?} of {} {loss}", column.field.name, cursor.table.description());
-                self.state(&cursor.table).once(gap, |gap| batch.report_gap(gap));
-            }
-        }
+        let batch = cursor.next_batch(client).await?;
         if cursor.is_end {
             client.batch_execute("COMMIT").await?;
         } else {
@@ -498,6 +511,10 @@ impl Reader {
             self.waiting.push(Arc::clone(table));
         }
         self.next_recheck = Instant::now() + RECHECK_INTERVAL;
+    }
+
+    const fn format(&self) -> Format {
+        self.format.expect("it is chosen before a table is read")
     }
 
     fn state(&mut self, table: &Table) -> &mut TableState {

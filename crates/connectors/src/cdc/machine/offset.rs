@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 use serde::{Deserialize, Serialize};
+use vltava_connect_api::format::Format;
 
 use super::backfill::Backfills;
 use super::cursor::Cursor;
@@ -52,6 +53,8 @@ pub(crate) struct Offset {
     pub(crate) gaps: Option<Gaps>,
     /// Why the database's log cannot be continued. The evidence vanishes as that log grows.
     pub(crate) loss: Option<String>,
+    /// Absent if Debezium or an earlier release wrote the offset.
+    pub(crate) format: Option<Format>,
 }
 
 /// The tables and their stored form. Most offsets of a run have the same.

@@ -12,6 +12,7 @@ use flate2::write::DeflateEncoder;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use vltava_connect_api::format::Format;
 
 use super::backfill::Backfills;
 use super::cursor::{Bound, Cursor};
@@ -66,6 +67,7 @@ struct Stored {
     vltava_signals: Option<String>,
     vltava_gaps: Option<String>,
     vltava_loss: Option<String>,
+    vltava_format: Option<Format>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -120,6 +122,7 @@ pub(crate) fn decode(value: &Value) -> Result<Offset, OffsetError> {
         backfills: field("vltava_backfills", &stored.vltava_backfills)?.unwrap_or_default(),
         signals: stored.signals()?,
         gaps: field("vltava_gaps", &stored.vltava_gaps)?,
+        format: stored.vltava_format,
         loss: stored.vltava_loss,
     })
 }
@@ -164,6 +167,7 @@ pub(crate) fn encode(offset: &Offset) -> Value {
         vltava_signals: Some(&offset.signals).filter(|signals| !signals.is_empty()).map(text),
         vltava_gaps: offset.gaps.as_ref().map(text),
         vltava_loss: offset.loss.clone(),
+        vltava_format: offset.format,
     });
     value.as_object_mut().expect("a struct").retain(|_, field| !field.is_null());
     value

@@ -140,8 +140,17 @@ impl Definition {
             None => row_identity.clone(),
         };
         let columns = columns.collect();
+        let unsent = self.unsent_columns(|column| is_sent(&column.name));
         let indexes = known().find(|known| !known.columns.is_empty()).map(|known| known.indexes.clone());
-        Self { name: relation.name.clone(), columns, key, row_identity, indexes: indexes.unwrap_or_default(), ..self }
+        Self {
+            name: relation.name.clone(),
+            columns,
+            unsent,
+            key,
+            row_identity,
+            indexes: indexes.unwrap_or_default(),
+            ..self
+        }
     }
 
     /// A key column that has been renamed since is found by its place and its type.
@@ -165,7 +174,7 @@ impl Definition {
         // Given a table, `pg_get_expr` waits for its lock. Only a generated column's expression needs one.
         let generated = if may_wait { "pg_get_expr(adbin, adrelid)" } else { "NULL" };
         let columns = format!(
-            "SELECT attname AS name, atttypid::int8 AS type_oid, atttypmod AS modifier, \
+            "SELECT attnum AS number, attname AS name, atttypid::int8 AS type_oid, atttypmod AS modifier, \
                 attnotnull OR typnotnull AS is_required, attgenerated <> '' AS is_generated, \
                 CASE attgenerated WHEN '' THEN pg_get_expr(adbin, 0) ELSE {generated} END AS default, \
                 concat(format_type(atttypid, atttypmod), \
@@ -189,9 +198,11 @@ impl Definition {
         let identity = identity.or_else(|| indexes.iter().find(|index| index.is_primary));
         let names = |index: Option<&Index>| index.map(|index| index.columns.clone()).unwrap_or_default();
         Ok(Self {
+            oid,
             name,
             is_partitioned: connection.row(&partitioned).await?.is_some(),
             columns,
+            unsent: Vec::new(),
             key: names(indexes.iter().find(|index| index.is_required)),
             without_full_identity: connection.query(&parts).await?,
             row_identity: names(identity),

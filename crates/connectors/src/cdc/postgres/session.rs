@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use vltava_connect_api::format::Inexact;
 use vltava_connect_api::{Config, ConfigError, Offsets, Position, SourceBatch};
 
 use super::connection::Connection;
@@ -60,7 +61,9 @@ impl Session {
 
     /// A change or a row that cannot become a record.
     pub(crate) fn reject(&self, position: Position, cause: &anyhow::Error, batch: &mut SourceBatch) {
-        if self.options.skips_invalid_events {
+        if cause.is::<Inexact>() {
+            batch.stop_at(position, cause);
+        } else if self.options.skips_invalid_events {
             batch.report_gap(format!("skipped {}: {cause:#}", position.description));
         } else {
             batch.reject(position, cause);

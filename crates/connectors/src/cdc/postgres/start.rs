@@ -9,7 +9,9 @@ use anyhow::{Context as _, bail, ensure};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use vltava_connect_api::SourceBatch;
+use vltava_connect_api::format::{Format, FormatCheck};
 
+use super::catalog;
 use super::change::must_repeat;
 use super::connection::{BEGIN_SNAPSHOT, Connection};
 use super::endpoint::Protocol;
@@ -71,7 +73,7 @@ impl Request {
         ensure!(server_version >= MIN_SERVER_VERSION, "change capture needs PostgreSQL 12 or later");
         let mut opening =
             Opening { options: &options, database: &database, waits: &waits, sql: &mut sql, server_version };
-        let (plan, (opened, snapshot), watchdog) = if policy.snapshot_mode == SnapshotMode::InitialOnly {
+        let (mut plan, (opened, snapshot), watchdog) = if policy.snapshot_mode == SnapshotMode::InitialOnly {
             withholding::start(opening.sql, &options.withholding, stored.as_ref(), None).await?;
             let plan = Plan::without_slot(stored);
             let opened = opening.without_slot(&plan, batch).await?;
@@ -88,12 +90,32 @@ impl Request {
             let opened = opening.with_slot(&plan, replication, slot, batch).await?;
             (plan, opened, Some(start_watchdog(database.endpoint.connect(Protocol::Sql).await?)))
         };
+        plan.offset.format = Some(options.modes.format);
         let (last_commit, clock) = (plan.continues.then_some(plan.offset.progress.end), Clock::start());
         let machine = Machine::new(policy, plan, opened, clock.now_ms());
         let machine = machine.map_err(|cause| must_repeat(cause, snapshot.as_ref()))?;
         let session = Session { machine, options, database, sql, server_version, events };
         Ok(Started::Running(Box::new(Run::new(session, snapshot, watchdog, last_commit, clock))))
     }
+}
+
+/// Without its headers, a record could not show that it has the exact format.
+pub(crate) async fn choose_format(
+    database: &Database,
+    options: &Options,
+    stored: Option<&Offset>,
+    check: Option<&FormatCheck>,
+) -> anyhow::Result<Format> {
+    if let Some(format) = stored.and_then(|offset| offset.format) {
+        return Ok(format);
+    }
+    if !options.has_context_headers {
+        return Ok(Format::Compatible);
+    }
+    let tables = catalog::tables(&mut database.endpoint.connect(Protocol::Sql).await?).await?;
+    let captured = tables.iter().map(|table| &table.name).filter(|name| options.may_capture(name));
+    let topics = captured.map(|name| options.naming.topic(&name.schema, &name.name)).collect();
+    Format::choose(stored.is_some(), topics, check).await
 }
 
 impl Opening<'_> {

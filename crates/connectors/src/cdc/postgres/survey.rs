@@ -151,7 +151,7 @@ impl Surveyor<'_> {
         let mut captured = BTreeMap::new();
         for details in details(connection, names.keys()).await? {
             let (oid, published) = (details.oid, published.get(&details.oid));
-            let mut table = self.observe(names[&oid], details, published, batch);
+            let mut table = self.observe(names[&oid], details, published);
             table.parts = parts.remove(&oid).unwrap_or_default();
             if published.is_some() {
                 let found = existing.memberships(lineage(&placements, oid));
@@ -195,17 +195,12 @@ impl Surveyor<'_> {
         name: &TableName,
         Details { oid, last_column, toast, key, identity, columns }: Details,
         published: Option<&Published>,
-        batch: &mut SourceBatch,
     ) -> ObservedTable {
         let (options, key) = (self.options, key.unwrap_or_default());
         let is_dropped = |number: &i16| columns.iter().all(|column| column.number != *number);
         let last_dropped_column = (1..=last_column).rfind(is_dropped).unwrap_or(0);
         let is_sent = |column: &Attribute| published.is_none_or(|it| it.sends(&column.name, column.is_generated));
         let (sent, withheld): (Vec<_>, Vec<_>) = columns.into_iter().partition(is_sent);
-        let is_wanted = |it: &Attribute| options.withholding.captures_column(oid, name, it.number, &it.name);
-        for column in withheld.iter().filter(|it| it.is_generated && is_wanted(it)) {
-            batch.warn(format!("column {name}.{} is left out, because it is generated and not published", column.name));
-        }
         let key = options.key_columns(name, sent.iter().map(|column| &column.name), &key);
         let number = |name: &String| sent.iter().chain(&withheld).find(|it| it.name == *name).map(|it| it.number);
         let readability = match options.policy.snapshot_mode {
@@ -215,6 +210,7 @@ impl Surveyor<'_> {
             _ if key.is_empty() || options.is_outbox(sent.iter().map(|column| &column.name)) => Readability::Once,
             _ => Readability::Repeatable,
         };
+        let is_wanted = |it: &Attribute| options.withholding.captures_column(oid, name, it.number, &it.name);
         let is_captured = |column: &&Attribute| key.contains(&column.name) || is_wanted(column);
         let add_version = |checksum, column: &Attribute| crc32c::crc32c_append(checksum, &column.version.to_be_bytes());
         let altered = || sent.iter().filter(|column| column.version != 0);

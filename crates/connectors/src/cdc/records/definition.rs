@@ -11,10 +11,13 @@ use crate::cdc::withholding::rules::Treatment;
 
 #[derive(Clone, PartialEq)]
 pub(crate) struct Definition {
+    pub(crate) oid: u32,
     pub(crate) name: TableName,
     pub(crate) is_partitioned: bool,
     /// In the order of a row's cells.
     pub(crate) columns: Vec<Column>,
+    /// The generated columns that the server does not send, although no column list leaves them out.
+    pub(crate) unsent: Vec<Column>,
     /// The primary key, or else a unique index that tells all rows apart.
     pub(crate) key: Vec<String>,
     /// The unique indexes without expressions or a predicate, as the catalog has them now.
@@ -28,6 +31,7 @@ pub(crate) struct Definition {
 
 #[derive(Clone, Default, PartialEq, Deserialize)]
 pub(crate) struct Column {
+    pub(crate) number: i16,
     pub(crate) name: String,
     pub(crate) type_oid: u32,
     pub(crate) modifier: i32,
@@ -70,8 +74,18 @@ impl Definition {
         self.indexes.iter().filter(|index| index.columns.iter().all(|name| key.contains(name))).chain(own)
     }
 
+    /// For [`Definition::unsent`]. An ordinary column that is not published shows that the user has listed the columns.
+    pub(crate) fn unsent_columns(&self, is_published: impl Fn(&Column) -> bool) -> Vec<Column> {
+        let unsent = || self.columns.iter().filter(|column| !is_published(column));
+        if unsent().any(|column| !column.is_generated) {
+            return Vec::new();
+        }
+        unsent().cloned().collect()
+    }
+
     /// A key with a column that is not published gives way to the replica identity.
     pub(crate) fn keep_published(&mut self, is_published: impl Fn(&Column) -> bool) {
+        self.unsent = self.unsent_columns(&is_published);
         self.columns.retain(is_published);
         let is_complete = |names: &[String]| !names.is_empty() && names.iter().all(|it| self.position(it).is_some());
         if !is_complete(&self.key) && is_complete(&self.row_identity) {

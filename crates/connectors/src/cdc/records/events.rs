@@ -65,7 +65,7 @@ impl Events {
             .into_iter()
             .filter(|_| options.has_context_headers)
             .map(|(key, text)| header(&mut header_converter, key, Data::new(&Arc::new(string()), Value::String(text))));
-        let context_headers = context.collect::<anyhow::Result<_>>()?;
+        let context_headers = context.chain(options.modes.format.header().map(Ok)).collect::<anyhow::Result<_>>()?;
         Ok(Self {
             provenance: Provenance::default(),
             source: Template::new(source_schema()),

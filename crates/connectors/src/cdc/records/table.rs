@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context as _, anyhow, bail};
 use vltava_connect_api::change_event::is_row;
+use vltava_connect_api::format::Inexact;
 use vltava_connect_api::{Data, Field, Fields, Schema, SourceBatch, Type, Value, text_fields};
 
 use super::definition::{Column, Definition, identity_statements};
@@ -22,6 +23,12 @@ const PAST_PLACEHOLDER: &str = "That helps only later changes. To pass this one,
     column.exclude.list, set decimal.handling.mode=string for decimals, or set \
     event.converting.failure.handling.mode=warn, which writes null if the column allows it";
 
+const NULL_AS_DEFAULT: &str = "its null would become its default; set value.converter.replace.null.with.default to false, or to true to accept that";
+const UNKNOWN_TYPE: &str = "its type is unknown to Debezium's format; set include.unknown.datatypes to true to capture it, \
+    or to false to leave it out";
+const GENERATED: &str = "it is generated, and the publication does not send it; list it in column.exclude.list and let the \
+    target compute it, or publish it with publish_generated_columns on PostgreSQL 18";
+
 pub(crate) struct Table {
     pub(crate) definition: Definition,
     pub(crate) topic: Arc<str>,
@@ -31,9 +38,16 @@ pub(crate) struct Table {
     pub(crate) text_fields: Option<Data>,
     key: Option<Projection>,
     row: Projection,
+    /// The positions of the columns that the format leaves out, although no setting says so.
+    unknown: Vec<usize>,
+    /// A captured column that the server does not send.
+    unsent: Option<String>,
     placeholder: Vec<u8>,
-    nulls_invalid_values: bool,
+    /// Whether the user has chosen Debezium's way: an invalid value becomes null, and an inexact one passes.
+    is_lenient: bool,
     replaces_nulls: Option<bool>,
+    /// Whether the converters take its records for captured rows, whose nulls they keep.
+    is_recognized: bool,
 }
 
 /// Whether the database keeps two rows from having the same key, also within a transaction.
@@ -66,15 +80,8 @@ struct Member {
     codec: Codec,
     schema: Arc<Schema>,
     mask: Option<Mask>,
-    /// Whether each [`Notice`] was given.
-    has_warned: [AtomicBool; 3],
-}
-
-#[derive(Clone, Copy)]
-enum Notice {
-    Rounded,
-    NullWithDefault,
-    Placeholder,
+    /// Of its placeholders.
+    has_warned: AtomicBool,
 }
 
 impl Table {
@@ -83,6 +90,7 @@ impl Table {
         let topic = options.naming.topic(&name.schema, &name.name);
         let schema_name = |suffix| options.naming.schema(&format!("{topic}.{suffix}"));
         let mut members = Vec::new();
+        let mut unknown = Vec::new();
         for (position, column) in definition.columns.iter().enumerate() {
             if !column.treatment.is_captured() {
                 continue;
@@ -92,10 +100,8 @@ impl Table {
                     bail!("column {name}.{} is not text, and cannot be masked; use column.exclude.list", column.name)
                 }
                 Some(member) => members.push(member.with_source_type(&definition, options)),
-                None => batch.warn(format!(
-                    "column {name}.{} is left out, because its type is unknown; set include.unknown.datatypes=true",
-                    column.name
-                )),
+                None if options.modes.omits_unknown() => {}
+                None => unknown.push(position),
             }
         }
         let key_member = |column: &String| {
@@ -116,19 +122,22 @@ impl Table {
             Projection::new(&definition, schema_name(suffix), members, is_optional, options)
         };
         let row = project("Value", members, true)?;
-        // The converters keep nulls only in what they recognize as a row.
         let is_recognized = options.has_context_headers || is_row(&row.template.schema);
+        let is_wanted = |it: &&Column| options.withholding.captures_column(definition.oid, name, it.number, &it.name);
         let table = Self {
             text_fields: options.has_context_headers.then(|| row.text_fields()),
             uniqueness: Uniqueness::of(&definition, &key_columns(&definition, options)),
-            replaces_nulls: options.replaces_nulls.or((!is_recognized).then_some(true)),
+            replaces_nulls: options.replaces_nulls,
             key: (!key.is_empty()).then(|| project("Key", key, false)).transpose()?,
             envelope: Template::new(envelope_schema(&schema_name("Envelope"), &row.template.schema)),
+            unknown,
+            unsent: definition.unsent.iter().find(is_wanted).map(|column| column.name.clone()),
+            is_recognized,
             row,
             topic: topic.into(),
             definition,
             placeholder: options.placeholder.clone(),
-            nulls_invalid_values: options.nulls_invalid_values,
+            is_lenient: options.nulls_invalid_values,
         };
         table.warn_of_risks(batch);
         Ok(table)
@@ -174,7 +183,15 @@ impl Table {
     }
 
     pub(crate) fn row(&self, row: &[Cell<'_>], batch: &mut SourceBatch) -> anyhow::Result<Value> {
-        self.read(&self.row, row, self.nulls_invalid_values, batch)
+        let name = &self.definition.name;
+        if let Some(column) = &self.unsent {
+            self.refuse(GENERATED).with_context(|| format!("column {name}.{column}"))?;
+        }
+        if let Some(position) = self.unknown.iter().find(|position| row[**position].bytes().is_some()) {
+            let column = &self.definition.columns[*position].name;
+            self.refuse(UNKNOWN_TYPE).with_context(|| format!("column {name}.{column}"))?;
+        }
+        self.read(&self.row, row, self.is_lenient, batch)
     }
 
     /// The positions of the captured columns.
@@ -250,23 +267,19 @@ impl Table {
 
     fn value(&self, member: &Member, cell: Cell<'_>, batch: &mut SourceBatch) -> anyhow::Result<Value> {
         let Member { codec, schema, .. } = member;
-        let mut warn = |notice: Notice, text: &dyn Fn() -> String| {
-            if !member.has_warned[notice as usize].swap(true, Ordering::Relaxed) {
-                batch.warn(format!("column {}.{}: {}", self.definition.name, self.column(member).name, text()));
-            }
-        };
         Ok(match (cell, member.mask) {
             (_, Some(Mask::Asterisks(count))) => Value::String("*".repeat(count)),
             (Cell::Text(text), mask) => {
                 let mut rounding = None;
                 let value = codec.read(text, schema, &mut rounding)?;
-                rounding.inspect(|rounding| warn(Notice::Rounded, &|| (*rounding).to_owned()));
+                if let Some(rounding) = rounding {
+                    self.refuse(rounding)?;
+                }
                 if let Some(Mask::Truncate(length)) = mask { truncate(value, length) } else { value }
             }
             (Cell::Null, _) if schema.optional => {
-                if schema.default.is_some() && self.replaces_nulls == Some(true) {
-                    let text = "its nulls become its default, unless value.converter.replace.null.with.default=false";
-                    warn(Notice::NullWithDefault, &|| text.to_owned());
+                if schema.default.is_some() && self.replaces_nulls.is_none() && !self.is_recognized {
+                    self.refuse(NULL_AS_DEFAULT)?;
                 }
                 Value::Null
             }
@@ -289,11 +302,21 @@ impl Table {
                     )
                 };
                 let placeholder = codec.placeholder(&self.placeholder, schema);
-                warn(Notice::Placeholder, &advice);
+                if !member.has_warned.swap(true, Ordering::Relaxed) {
+                    batch.warn(format!("column {}.{}: {}", self.definition.name, self.column(member).name, advice()));
+                }
                 placeholder
                     .ok_or_else(|| anyhow!("its type has no placeholder, and {} {PAST_PLACEHOLDER}", advice()))?
             }
         })
+    }
+
+    /// For a value that its record would change.
+    fn refuse(&self, problem: &str) -> Result<(), Inexact> {
+        if self.is_lenient {
+            return Ok(());
+        }
+        Err(Inexact(format!("{problem}; event.converting.failure.handling.mode=warn accepts every such change")))
     }
 
     fn column(&self, member: &Member) -> &Column {
@@ -424,7 +447,7 @@ impl Member {
             (Some(Mask::Truncate(length)), _) => schema.with_parameter("truncateLength", length),
             (None, _) => schema,
         };
-        Some(Self { position, codec, schema: Arc::new(schema), mask, has_warned: Default::default() })
+        Some(Self { position, codec, schema: Arc::new(schema), mask, has_warned: AtomicBool::new(false) })
     }
 
     /// As in Debezium, only the row's schema names SQL types, and not the key's.

@@ -103,7 +103,8 @@ impl Shape {
                 geometry(wkb(&[LINE_STRING, count], &numbers), &[("type", "path"), ("closed", &is_closed)])
             }
             (Self::Polygon, &[x, y, ..]) => {
-                let ring = if numbers.ends_with(&[x, y]) { numbers } else { [&numbers[..], &[x, y]].concat() };
+                // A ring repeats its first point, also if that is the polygon's last.
+                let ring = [&numbers[..], &[x, y]].concat();
                 geometry(wkb(&[POLYGON, 1, (ring.len() / 2) as u32], &ring), &[("type", "polygon")])
             }
             _ => return None,

@@ -5,7 +5,7 @@ use vltava_connect_api::number::Number;
 use vltava_connect_api::{Schema, Type, Value};
 use vltava_connect_converters::json::unscaled_bytes;
 
-use super::schemas::{Rounding, documented, fill, structure};
+use super::schemas::{documented, fill, structure};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DecimalMode {
@@ -22,6 +22,8 @@ pub(crate) struct Numeric {
     precision: Option<i32>,
     /// For money, the decimal places that the server prints.
     printed_scale: Option<u8>,
+    /// Whether a value with its own scale keeps the zeros at its end.
+    keeps_zeros: bool,
 }
 
 impl DecimalMode {
@@ -30,15 +32,15 @@ impl DecimalMode {
 }
 
 impl Numeric {
-    pub(crate) fn new(mode: DecimalMode, modifier: i32) -> Self {
+    pub(crate) fn new(mode: DecimalMode, modifier: i32, keeps_zeros: bool) -> Self {
         let packed = Some(modifier - 4).filter(|packed| *packed >= 0);
         // The scale is a signed number of 11 bits.
         let scale = packed.map(|packed| ((packed & 0x7ff) ^ 0x400) as i16 - 0x400);
-        Self { mode, scale, precision: packed.map(|packed| packed >> 16), printed_scale: None }
+        Self { mode, scale, precision: packed.map(|packed| packed >> 16), printed_scale: None, keeps_zeros }
     }
 
     pub(crate) const fn money(mode: DecimalMode, scale: i16, printed_scale: u8) -> Self {
-        Self { mode, scale: Some(scale), precision: None, printed_scale: Some(printed_scale) }
+        Self { mode, scale: Some(scale), precision: None, printed_scale: Some(printed_scale), keeps_zeros: true }
     }
 
     pub(crate) fn schema(self) -> Schema {
@@ -54,7 +56,7 @@ impl Numeric {
         }
     }
 
-    pub(crate) fn read(self, text: &str, schema: &Schema, rounding: &mut Rounding) -> anyhow::Result<Value> {
+    pub(crate) fn read(self, text: &str, schema: &Schema) -> anyhow::Result<Value> {
         let special = match text {
             "NaN" => Some("NAN"),
             "Infinity" => Some("POSITIVE_INFINITY"),
@@ -70,12 +72,7 @@ impl Numeric {
         let number = || Number::parse(&text).context("invalid number");
         Ok(match (self.mode, self.scale) {
             (DecimalMode::String, _) => Value::String(text),
-            (DecimalMode::Double, _) => {
-                if !number()?.fits_double() {
-                    *rounding = Some("decimal.handling.mode=double rounds its values");
-                }
-                Value::Float(text.parse()?)
-            }
+            (DecimalMode::Double, _) => Value::Float(text.parse()?),
             (DecimalMode::Precise, Some(scale)) => {
                 if self.printed_scale.is_some() && !number()?.fits_scale(scale) {
                     bail!("the amount has more decimal places than money.fraction.digits");
@@ -84,7 +81,7 @@ impl Numeric {
             }
             (DecimalMode::Precise, None) => {
                 let (whole, fraction) = text.split_once('.').unwrap_or((&text, ""));
-                let fraction = fraction.trim_end_matches('0');
+                let fraction = if self.keeps_zeros { fraction } else { fraction.trim_end_matches('0') };
                 let unscaled = unscaled_bytes(whole, fraction).context("invalid number")?;
                 fill(schema, [Value::Int(fraction.len() as i64), Value::Bytes(unscaled.into())])
             }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use vltava_connect_api::{Field, Schema, Type, Value};
 
-/// How the value differs from the column's, and the setting that would keep it.
+/// How the value differs from the column's although no setting has chosen that, and what would keep it.
 pub(crate) type Rounding = Option<&'static str>;
 
 /// Version 1 of a named struct.

@@ -41,9 +41,16 @@ pub(crate) enum Temporal {
     Date(Form),
     Time(Form),
     Timestamp(Form),
-    ZonedTimestamp { digits: u8 },
-    ZonedTime,
-    Duration,
+    ZonedTimestamp {
+        digits: u8,
+    },
+    ZonedTime {
+        keeps_offset: bool,
+    },
+    /// Microseconds. Only a user who has chosen them gets a month as an average.
+    Duration {
+        is_chosen: bool,
+    },
     Interval,
 }
 
@@ -102,8 +109,8 @@ impl Temporal {
             Self::Timestamp(Form::Nanos) => (Type::Int64, "NanoTimestamp"),
             Self::Timestamp(Form::Iso) => (Type::String, "IsoTimestamp"),
             Self::ZonedTimestamp { .. } => (Type::String, "ZonedTimestamp"),
-            Self::ZonedTime => (Type::String, "ZonedTime"),
-            Self::Duration => (Type::Int64, "MicroDuration"),
+            Self::ZonedTime { .. } => (Type::String, "ZonedTime"),
+            Self::Duration { .. } => (Type::Int64, "MicroDuration"),
             Self::Interval => (Type::String, "Interval"),
         };
         Schema::logical(kind, &format!("io.debezium.time.{name}"))
@@ -114,7 +121,7 @@ impl Temporal {
         match self {
             Self::Date(_) => "1970-01-01",
             Self::Timestamp(_) | Self::ZonedTimestamp { .. } => "1970-01-01 00:00:00",
-            Self::Time(_) | Self::ZonedTime | Self::Duration | Self::Interval => "00:00:00",
+            Self::Time(_) | Self::ZonedTime { .. } | Self::Duration { .. } | Self::Interval => "00:00:00",
         }
     }
 
@@ -123,11 +130,12 @@ impl Temporal {
         let infinity = ["infinity", "-infinity"].iter().position(|name| *name == text);
         let moment = || Moment::parse(text).context("invalid date");
         let time = || TimeOfDay::parse(text).context("invalid time");
-        let interval = || Interval::parse(text).context("the interval is infinite");
+        let interval = || Interval::parse(text).context("an infinite interval needs interval.handling.mode=string");
         Ok(match (self, infinity) {
-            (Self::ZonedTimestamp { .. } | Self::Timestamp(Form::Iso) | Self::Date(Form::Iso), Some(_)) => {
-                Value::String(text.to_owned())
-            }
+            (
+                Self::ZonedTimestamp { .. } | Self::Timestamp(Form::Iso) | Self::Date(Form::Iso) | Self::Interval,
+                Some(_),
+            ) => Value::String(text.to_owned()),
             (Self::Date(_), Some(sign)) => Value::Int(INFINITE_DAYS[sign]),
             (Self::Timestamp(Form::Nanos), Some(sign)) => Value::Int([i64::MAX, i64::MIN][sign]),
             (Self::Timestamp(Form::Micros), Some(sign)) => Value::Int(INFINITE_MICROS[sign]),
@@ -135,25 +143,23 @@ impl Temporal {
             (Self::Date(Form::Iso) | Self::Timestamp(Form::Iso), _) => iso(text, 0).context("invalid date")?,
             (Self::ZonedTimestamp { digits }, _) => iso(text, digits.into()).context("invalid date")?,
             (Self::Date(_), _) => Value::Int(moment()?.days),
-            (Self::Timestamp(form), _) => form.count(moment()?.epoch_nanos(), rounding)?,
-            (Self::Time(Form::Iso) | Self::ZonedTime, _) => utc_time(time()?, rounding),
-            (Self::Time(form), _) => form.count(time()?.nanos.into(), rounding)?,
-            (Self::Duration, _) => interval()?.duration(rounding)?,
+            (Self::Timestamp(form), _) => form.count(moment()?.epoch_nanos())?,
+            (Self::ZonedTime { keeps_offset: true }, _) => offset_time(time()?),
+            (Self::Time(Form::Iso) | Self::ZonedTime { .. }, _) => utc_time(time()?, rounding),
+            (Self::Time(form), _) => form.count(time()?.nanos.into())?,
+            (Self::Duration { is_chosen }, _) => interval()?.duration(is_chosen, rounding)?,
             (Self::Interval, _) => interval()?.iso(),
         })
     }
 }
 
 impl Form {
-    fn count(self, nanos: i128, rounding: &mut Rounding) -> anyhow::Result<Value> {
+    fn count(self, nanos: i128) -> anyhow::Result<Value> {
         let unit = match self {
             Self::Nanos => 1,
             Self::Micros => 1000,
             _ => 1_000_000,
         };
-        if nanos % unit != 0 {
-            *rounding = Some("time.precision.mode=connect drops its microseconds");
-        }
         let count = i64::try_from(nanos.div_euclid(unit)).ok();
         count.map(Value::Int).context("the timestamp is out of range; time.precision.mode=isostring holds all")
     }
@@ -181,9 +187,11 @@ impl Interval {
         Some(interval)
     }
 
-    fn duration(self, rounding: &mut Rounding) -> anyhow::Result<Value> {
-        if self.months != 0 {
-            *rounding = Some("a month counts as 30.4375 days, unless interval.handling.mode=string");
+    fn duration(self, is_chosen: bool, rounding: &mut Rounding) -> anyhow::Result<Value> {
+        if self.months != 0 && !is_chosen {
+            *rounding = Some(
+                "a month would become 30.4375 days; set interval.handling.mode to string, or to numeric to accept that",
+            );
         }
         let micros = i128::from(self.months) * MICROS_PER_MONTH + i128::from(self.days) * MICROS_PER_DAY + self.micros;
         let micros = i64::try_from(micros).ok();
@@ -225,10 +233,21 @@ fn iso(text: &str, digits: usize) -> Option<Value> {
     Some(Value::String(iso))
 }
 
+/// As Java writes an `OffsetTime`.
+fn offset_time(time: TimeOfDay) -> Value {
+    let offset = time.offset_seconds.unwrap_or(0);
+    if offset == 0 {
+        return Value::String(format!("{time}Z"));
+    }
+    let sign = if offset < 0 { '-' } else { '+' };
+    let clock = TimeOfDay { nanos: offset.abs() * NANOS_PER_SECOND, offset_seconds: None }.to_string();
+    Value::String(format!("{time}{sign}{}", clock.strip_suffix(":00").unwrap_or(&clock)))
+}
+
 fn utc_time(time: TimeOfDay, rounding: &mut Rounding) -> Value {
     let offset = time.offset_seconds.unwrap_or(0);
     if offset != 0 {
-        *rounding = Some("a time is converted to UTC, and loses its offset");
+        *rounding = Some("the time would lose its offset, which only a connector with new topics keeps");
     }
     let nanos =
         if offset == 0 { time.nanos } else { (time.nanos - offset * NANOS_PER_SECOND).rem_euclid(NANOS_PER_DAY) };

@@ -13,6 +13,8 @@ use super::schemas::{Rounding, fill};
 use super::types::{Binary, Codec, UUID};
 use crate::hex::{from_bytea, to_hex, uuid};
 
+const LOST_LENGTH: &str = "the bit string would lose its length, which only a connector with new topics keeps";
+
 impl Codec {
     /// `schema` is [`Codec::schema`].
     pub(crate) fn read(&self, text: &str, schema: &Schema, rounding: &mut Rounding) -> anyhow::Result<Value> {
@@ -22,15 +24,21 @@ impl Codec {
             Self::Real => Value::Float(text.parse::<f32>()?.into()),
             Self::Double => Value::Float(text.parse()?),
             Self::Characters(_) | Self::Text(_) | Self::Enum(_) => Value::String(text.to_owned()),
-            Self::Bits(length) => {
-                if text.len() != *length as usize && !text.starts_with('1') {
-                    *rounding = Some("a bit string of varying length loses its leading zeros");
+            Self::VaryingBit => {
+                if text.is_empty() {
+                    *rounding = Some(LOST_LENGTH);
+                }
+                Value::Boolean(text == "1")
+            }
+            Self::Bits { is_varying, .. } => {
+                if *is_varying && text != "0" && !text.starts_with('1') {
+                    *rounding = Some(LOST_LENGTH);
                 }
                 Value::Bytes(bits(text).into())
             }
             Self::Bytea(binary) => binary.value(from_bytea(text).context("invalid bytea")?),
             Self::Unknown(binary) => binary.value(text.into()),
-            Self::Numeric(numeric) => numeric.read(text, schema, rounding)?,
+            Self::Numeric(numeric) => numeric.read(text, schema)?,
             Self::Temporal(temporal) => temporal.read(text, rounding)?,
             Self::Geometry(shape) => shape.read(text, schema).context("invalid geometry")?,
             Self::HstoreJson => json_text(&hstore(text).context("invalid hstore")?)?,
@@ -86,15 +94,20 @@ impl Codec {
     fn read_array(&self, text: &str, schema: &Schema, rounding: &mut Rounding) -> anyhow::Result<Value> {
         let (bounds, rest) = text.split_once('{').context("invalid array")?;
         if !bounds.is_empty() {
-            *rounding = Some("an array loses its lower bound");
+            *rounding = Some("the array would lose its lower bound; list the column in column.exclude.list");
         }
         let (mut rest, mut values) = (rest.strip_suffix('}').context("invalid array")?, Vec::new());
-        ensure!(!rest.starts_with('{'), "the array has more than one dimension");
+        ensure!(
+            !rest.starts_with('{'),
+            "the array has more than one dimension; list the column in column.exclude.list"
+        );
         while !rest.is_empty() {
             values.push(match element(&mut rest).context("invalid array")? {
                 Some(item) => self.read(&item, schema, rounding)?,
                 None if schema.optional => Value::Null,
-                None => bail!("the array has a null, which the schema of its elements does not allow"),
+                None => bail!(
+                    "the array has a null, which its schema does not allow; list the column in column.exclude.list"
+                ),
             });
             rest = rest.strip_prefix(',').unwrap_or(rest);
         }

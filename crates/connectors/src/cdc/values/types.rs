@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::Deserialize;
+use vltava_connect_api::format::Format;
 use vltava_connect_api::{Config, ConfigError, Schema, Type};
 
 use super::geometry::Shape;
@@ -34,16 +35,17 @@ pub(crate) struct SqlType {
     pub(crate) money_scale: u8,
 }
 
-/// The `handling.mode` settings.
+/// The `handling.mode` settings. The format decides where the user has not.
 #[derive(Clone, Copy)]
 pub(crate) struct Modes {
+    pub(crate) format: Format,
     decimal: DecimalMode,
     time: TimeMode,
     pub(crate) binary: Binary,
-    has_string_intervals: bool,
+    string_intervals: Option<bool>,
     has_hstore_maps: bool,
     money_scale: i16,
-    includes_unknown: bool,
+    includes_unknown: Option<bool>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -64,7 +66,12 @@ pub(crate) enum Codec {
     /// Any other type that stays as PostgreSQL prints it, with its logical name.
     Text(Option<&'static str>),
     Enum(Vec<String>),
-    Bits(i32),
+    Bits {
+        length: i32,
+        is_varying: bool,
+    },
+    /// A `varbit(1)`, as a boolean.
+    VaryingBit,
     Bytea(Binary),
     /// The text of an unknown type, as bytes.
     Unknown(Binary),
@@ -87,7 +94,7 @@ impl Modes {
             TimeMode::AdaptiveTimeMicroseconds => 1,
             TimeMode::Fixed(form) => 2 + form as u8,
         };
-        crc32c::crc32c(&[self.decimal as u8, time, self.binary as u8, self.has_string_intervals.into()])
+        crc32c::crc32c(&[self.decimal as u8, time, self.binary as u8, self.has_string_intervals().into()])
     }
 
     pub(crate) fn new(config: &Config) -> Result<Self, ConfigError> {
@@ -97,14 +104,18 @@ impl Modes {
             ("base64-url-safe", Binary::Base64UrlSafe),
             ("hex", Binary::Hex),
         ];
+        let chosen = |name: &str, choices: &[(&str, bool)]| {
+            if config.is_defaulted(name) { Ok(None) } else { config.choice(name, choices).map(Some) }
+        };
         Ok(Self {
+            format: Format::Compatible,
             decimal: config.choice("decimal.handling.mode", DecimalMode::NAMES)?,
             time: config.choice("time.precision.mode", TimeMode::NAMES)?,
             binary: config.choice("binary.handling.mode", &binary)?,
-            has_string_intervals: config.choice("interval.handling.mode", &[("numeric", false), ("string", true)])?,
+            string_intervals: chosen("interval.handling.mode", &[("numeric", false), ("string", true)])?,
             has_hstore_maps: config.choice("hstore.handling.mode", &[("json", false), ("map", true)])?,
             money_scale: config.number::<u8>("money.fraction.digits", 0)?.into(),
-            includes_unknown: config.flag("include.unknown.datatypes")?,
+            includes_unknown: chosen("include.unknown.datatypes", &[("false", false), ("true", true)])?,
         })
     }
 
@@ -117,31 +128,56 @@ impl Modes {
             SqlType { labels: Some(labels), .. } => Some(Codec::Enum(labels.clone())),
             SqlType { element: Some(element), .. } => {
                 // Only an array of boxes has another delimiter than the comma.
-                let is_box = |codec: &Codec| matches!(codec, Codec::Geometry(Shape::Box));
-                let element = self.codec(types, *element, modifier)?;
-                if is_box(&element) { self.unknown() } else { Some(Codec::Array(Box::new(element))) }
+                let compatible = Self { format: Format::Compatible, ..*self };
+                if matches!(compatible.codec(types, *element, modifier), Some(Codec::Geometry(Shape::Box))) {
+                    return self.unknown();
+                }
+                Some(Codec::Array(Box::new(self.codec(types, *element, modifier)?)))
             }
             SqlType { is_native: true, .. } => self.native(found, modifier).or_else(|| self.unknown()),
             _ => self.unknown(),
         }
     }
 
+    /// Whether the user has chosen to leave out the columns that have no codec.
+    pub(crate) fn omits_unknown(self) -> bool {
+        self.includes_unknown == Some(false)
+    }
+
+    fn is_exact(self) -> bool {
+        self.format == Format::Exact
+    }
+
+    fn has_string_intervals(self) -> bool {
+        self.string_intervals.unwrap_or(self.is_exact())
+    }
+
     fn unknown(&self) -> Option<Codec> {
-        self.includes_unknown.then_some(Codec::Unknown(self.binary))
+        match self.includes_unknown {
+            Some(true) => Some(Codec::Unknown(self.binary)),
+            None if self.is_exact() => Some(Codec::Text(None)),
+            _ => None,
+        }
     }
 
     fn native(&self, found: &SqlType, modifier: i32) -> Option<Codec> {
         let digits = u8::try_from(modifier).unwrap_or(6);
         Some(match found.name.as_str() {
             "bool" => Codec::Boolean,
-            "bit" | "varbit" if modifier == 1 => Codec::Boolean,
-            "bit" | "varbit" => Codec::Bits(if modifier < 0 { i32::MAX } else { modifier }),
+            "bit" if modifier == 1 => Codec::Boolean,
+            // Not every converter keeps the length of bits, and the schema of these shapes does not tell them apart.
+            "bit" | "varbit" | "box" | "lseg" | "path" | "polygon" if self.is_exact() => Codec::Text(None),
+            "bit" if modifier > 1 => Codec::Bits { length: modifier, is_varying: false },
+            "varbit" if modifier == 1 => Codec::VaryingBit,
+            "bit" | "varbit" => {
+                Codec::Bits { length: if modifier < 0 { i32::MAX } else { modifier }, is_varying: true }
+            }
             "int2" => Codec::Integer(Type::Int16),
             "int4" => Codec::Integer(Type::Int32),
             "int8" | "oid" => Codec::Integer(Type::Int64),
             "float4" => Codec::Real,
             "float8" => Codec::Double,
-            "numeric" => Codec::Numeric(Numeric::new(self.decimal, modifier)),
+            "numeric" => Codec::Numeric(Numeric::new(self.decimal, modifier, self.is_exact())),
             "money" => Codec::Numeric(Numeric::money(self.decimal, self.money_scale, found.money_scale)),
             "text" | "varchar" | "bpchar" => Codec::Characters(usize::try_from(modifier - 4).unwrap_or(usize::MAX)),
             "char" | "name" | "citext" | "isbn" | "inet" | "cidr" | "macaddr" | "macaddr8" | "int4range"
@@ -156,9 +192,9 @@ impl Modes {
             "time" => Codec::Temporal(self.time.time(digits)),
             "timestamp" => Codec::Temporal(self.time.timestamp(digits)),
             "timestamptz" => Codec::Temporal(Temporal::ZonedTimestamp { digits }),
-            "timetz" => Codec::Temporal(Temporal::ZonedTime),
-            "interval" if self.has_string_intervals => Codec::Temporal(Temporal::Interval),
-            "interval" => Codec::Temporal(Temporal::Duration),
+            "timetz" => Codec::Temporal(Temporal::ZonedTime { keeps_offset: self.is_exact() }),
+            "interval" if self.has_string_intervals() => Codec::Temporal(Temporal::Interval),
+            "interval" => Codec::Temporal(Temporal::Duration { is_chosen: self.string_intervals.is_some() }),
             "hstore" if self.has_hstore_maps => Codec::HstoreMap,
             "hstore" => Codec::HstoreJson,
             "vector" => Codec::Vector,
@@ -178,14 +214,14 @@ impl Codec {
     pub(crate) fn schema(&self) -> Schema {
         let array = |kind| Type::Array(Arc::new(Schema::new(kind)));
         match self {
-            Self::Boolean => Schema::new(Type::Boolean),
+            Self::Boolean | Self::VaryingBit => Schema::new(Type::Boolean),
             Self::Integer(kind) => Schema::new(kind.clone()),
             Self::Real => Schema::new(Type::Float32),
             Self::Double => Schema::new(Type::Float64),
             Self::Characters(_) | Self::Text(None) => Schema::new(Type::String),
             Self::Text(Some(name)) => Schema::logical(Type::String, name),
             Self::Enum(labels) => enumeration(&labels.join(",")),
-            Self::Bits(length) => {
+            Self::Bits { length, .. } => {
                 Schema::logical(Type::Bytes, "io.debezium.data.Bits").with_parameter("length", length)
             }
             Self::Bytea(binary) | Self::Unknown(binary) => binary.schema(),

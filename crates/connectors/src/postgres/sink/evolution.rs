@@ -205,7 +205,7 @@ fn common_type(one: &str, other: &str) -> String {
 }
 
 /// Whether the sink and then the server accept the value for the column.
-pub(crate) fn holds(cell: &Cell<'_>, column: &Column, rules: &Rules) -> bool {
+fn holds(cell: &Cell<'_>, column: &Column, rules: &Rules) -> bool {
     let Ok(parameter) = rules.parameter(cell, column) else { return false };
     let Some(text) = parameter.text() else { return true };
     match (&*cell.value, column.shape) {
@@ -286,9 +286,8 @@ mod tests {
         let cell = &plan.cells[0];
         match rules.parameter(cell, &table.columns["\"v\""]) {
             _ if !changes.is_empty() => changes.join(", "),
-            Ok(parameter) => match rules.check_spelling(cell, &table) {
-                Ok(false) => format!("write {}", parameter.text().unwrap_or("null")),
-                Ok(true) => "gap".to_owned(),
+            Ok(parameter) => match rules.check_spelling(cell, &table.columns["\"v\""]) {
+                Ok(()) => format!("write {}", parameter.text().unwrap_or("null")),
                 Err(_) => "refuse".to_owned(),
             },
             Err(_) => "refuse".to_owned(),
@@ -471,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn text_that_a_column_would_respell_widens_a_marked_table_and_is_a_gap_in_another() {
+    fn text_that_a_column_would_respell_widens_a_marked_table_and_is_refused_by_another() {
         for (sql_type, given) in [
             ("bigint", "-0"),
             ("boolean", "t"),
@@ -493,11 +492,11 @@ mod tests {
         ] {
             for record in [record(CAPTURED, "v", text(given)), event("postgresql", given)] {
                 assert_eq!(outcome("", Origin::Marked, sql_type, &record), "widen to text", "{given}");
-                assert_eq!(outcome("", Origin::Foreign, sql_type, &record), "gap", "{given}");
+                assert_eq!(outcome("", Origin::Foreign, sql_type, &record), "refuse", "{given}");
                 assert!(is_written(&outcome("vltava.coercion.enable=true", Origin::Foreign, sql_type, &record)));
             }
-            assert_eq!(check(Origin::Plain, CAPTURED, sql_type, "v", text(given)), "gap", "{given}");
-            assert_eq!(check(Origin::Foreign, CAPTURED, &format!("{sql_type}[]"), "v", array(text(given))), "gap");
+            assert_eq!(check(Origin::Plain, CAPTURED, sql_type, "v", text(given)), "refuse", "{given}");
+            assert_eq!(check(Origin::Foreign, CAPTURED, &format!("{sql_type}[]"), "v", array(text(given))), "refuse");
             for row in [DECLARED, None] {
                 assert!(is_written(&check(Origin::Foreign, row, sql_type, "v", text(given))), "{given}");
             }
@@ -558,7 +557,7 @@ mod tests {
                 let listing = |name| with_text_field(record(row, "v", text(given)), name);
                 assert!(is_written(&outcome("", Origin::Plain, sql_type, &listing("w"))), "{given}");
                 assert_eq!(outcome("", Origin::Marked, sql_type, &listing("v")), "widen to text", "{given}");
-                assert_eq!(outcome("", Origin::Foreign, sql_type, &listing("v")), "gap", "{given}");
+                assert_eq!(outcome("", Origin::Foreign, sql_type, &listing("v")), "refuse", "{given}");
                 assert!(is_written(&outcome("vltava.coercion.enable=true", Origin::Foreign, sql_type, &listing("v"))));
             }
         }

@@ -9,7 +9,6 @@ use vltava_connect_api::change_event::{Envelope, Operation};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Loss {
     MissedUpdate,
-    AmbiguousTime,
     /// A placeholder for a row that the table lacks.
     MissingValue,
     /// A placeholder after a change of the key, whose old row may not be the one that the sink has found.
@@ -62,10 +61,6 @@ impl Loss {
             Self::MissedUpdate => format!(
                 "insert.mode=update found no row for {count} records, the first at {first}; upsert would add them"
             ),
-            Self::AmbiguousTime => format!(
-                "{count} records, the first at {first}, have an instant whose local time occurs twice in db.timezone; \
-                 a timestamptz column would tell the two apart"
-            ),
             Self::MissingValue => format!(
                 "{count} records, the first at {first}, leave out an unchanged value of a row that the table lacks, \
                  which is harmless only if they were delivered before; {REMEDY}"
@@ -83,17 +78,6 @@ impl Loss {
             ),
         }
     }
-}
-
-pub(crate) fn respelled(table: &str, column: &str, is_key: bool, first: &Record) -> String {
-    // The snapshot does not match the respelled keys, and adds their rows again.
-    let cleanup = if is_key { ", then delete the rows whose key the source does not have" } else { "" };
-    format!(
-        "column {column} of table {table} does not keep the source's text as it is written, first at {}; make it a \
-         text column and take a snapshot{cleanup}, or set {}=true if it is meant to convert the text",
-        position(first),
-        super::parameters::COERCION.name
-    )
 }
 
 fn position(record: &Record) -> String {

@@ -16,7 +16,7 @@ use vltava_connect_api::time::{Meaning, NANOS_PER_DAY, NANOS_PER_MILLI, NANOS_PE
 use vltava_connect_api::{Config, ConfigError, Kind, Schema, Setting, Type, Value};
 use vltava_connect_converters::json;
 
-use super::destination::{Column, Destination, Origin, Scalar, Shape};
+use super::destination::{Column, Scalar, Shape};
 use super::spelling;
 use super::statement::Cell;
 use crate::hex::to_bytea;
@@ -122,13 +122,8 @@ impl Rules {
         !self.coerces && !cell.is_epoch_time && !cell.is_unchanged && spelling::is_respelled(cell, column)
     }
 
-    /// Whether respelled text causes a gap. A user may have chosen the column's type to convert it, so only the sink's
-    /// marked tables refuse it.
-    pub(crate) fn check_spelling(&self, cell: &Cell<'_>, table: &Destination) -> anyhow::Result<bool> {
-        let respells = self.respells(cell, &table.columns[&cell.column]);
-        self.require(!respells || table.origin != Origin::Marked, REINTERPRETED)
-            .with_context(|| format!("column {}", cell.column))?;
-        Ok(respells)
+    pub(crate) fn check_spelling(&self, cell: &Cell<'_>, column: &Column) -> anyhow::Result<()> {
+        self.require(!self.respells(cell, column), REINTERPRETED).with_context(|| format!("column {}", cell.column))
     }
 
     /// The times in a parameter that the server converts between an instant and a local time of `db.timezone`.
@@ -378,7 +373,7 @@ impl Rules {
         Ok(Parameter { text: Some(moment.zoned_text()), needs_zone })
     }
 
-    fn require(&self, is_exact: bool, problem: &str) -> anyhow::Result<()> {
+    pub(crate) fn require(&self, is_exact: bool, problem: &str) -> anyhow::Result<()> {
         ensure!(is_exact || self.coerces, "{problem}; change the column, or set {}=true", COERCION.name);
         Ok(())
     }

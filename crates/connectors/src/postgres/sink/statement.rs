@@ -82,7 +82,7 @@ pub(crate) struct Cell<'a> {
     /// Quoted.
     pub(crate) column: String,
     /// The name in the record, unless a setting gave it.
-    field: Option<&'a str>,
+    pub(crate) field: Option<&'a str>,
     pub(crate) value: Cow<'a, Value>,
     pub(crate) schema: Option<&'a Schema>,
     /// Whether `timestamp.fields.list` names it.

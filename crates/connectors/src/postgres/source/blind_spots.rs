@@ -4,7 +4,7 @@ use tokio_postgres::Client;
 use tokio_postgres::types::Type as Sql;
 
 use super::result_columns::ResultColumn;
-use super::select::Order;
+use super::select::{Order, Place};
 use super::tables::Table;
 
 /// The zone of the writers that set none, if its time differs from this session's. `OFFSET 0` keeps the other settings
@@ -22,11 +22,13 @@ pub(crate) async fn null_rows(client: &Client, table: &Table, order: &Order) -> 
     }))
 }
 
-/// A warning if the rows may be ordered by local times of another zone. They would seem too old to wait for.
+/// Why the task must stop, if new rows have the local time of the server's zone and not that of this session. They would
+/// seem too old to wait for, or not be due for hours.
 pub(crate) async fn other_zone(
     client: &Client,
     table: &Table,
     order: &Order,
+    after: Place,
     columns: &[ResultColumn],
 ) -> anyhow::Result<Option<String>> {
     let is_ordering = |column: &ResultColumn| order.timestamp_columns.contains(&column.name);
@@ -35,10 +37,12 @@ pub(crate) async fn other_zone(
     };
     let Some(row) = client.query_typed_opt(OTHER_SERVER_ZONE, &[]).await? else { return Ok(None) };
     let zone: &str = row.try_get(0)?;
-    Ok(Some(format!(
-        "column {:?} of {} has no time zone, and the server's differs from db.timezone; if the column holds the server's \
-         local times, set db.timezone={zone}, or its values are shifted and rows can be missed",
-        column.name,
-        table.description()
-    )))
+    let Some(select) = order.select_if_current(&table.relation, after) else { return Ok(None) };
+    Ok(client.query_typed_opt(&select, &[(&zone, Sql::TEXT)]).await?.map(|_| {
+        format!(
+            "column {:?} seems to hold local times of the server, so rows could be missed; set db.timezone={zone}, or \
+             db.timezone=UTC if it does not",
+            column.name
+        )
+    }))
 }

@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use tokio_postgres::types::Type as Sql;
+use vltava_connect_api::format::{Format, Inexact};
 use vltava_connect_api::number::Number;
 use vltava_connect_api::time::{Meaning, NANOS_PER_MILLI};
 use vltava_connect_api::{Config, ConfigError, Field, Kind, Schema, Setting, Type, Value};
 
 use super::result_columns::ResultColumn;
+use crate::cdc::{Form, Temporal};
 use crate::hex::from_bytea;
 use crate::postgres::connection::driver::TimeZone;
 use crate::postgres::sink::destination::precision_and_scale;
@@ -31,12 +33,13 @@ pub(crate) const GRANULARITY: Setting = Setting::with_default(
     "timestamp.granularity",
     Kind::String,
     "connect_logical",
-    "connect_logical keeps milliseconds. micros_ or nanos_ with long, string or iso_datetime_string keep all digits.",
+    "connect_logical keeps milliseconds. micros_ or nanos_ with long, string or iso_datetime_string keep all digits, as \
+     does a new connector with empty topics unless this is set.",
 );
 pub(crate) const UTC_OFFSET: Setting = Setting::optional(
     "vltava.utc.offset.enable",
     Kind::Boolean,
-    "Whether the ISO string of a timestamptz ends with +00:00 if db.timezone is UTC. By default it does, with a warning.",
+    "Whether the ISO string of a timestamptz ends with +00:00 if db.timezone is UTC. By default it does.",
 );
 
 const MAX_BEST_FIT_PRECISION: i32 = 18;
@@ -47,6 +50,7 @@ const NO_LOGICAL_TYPE: &str = "Connect has no value for infinity; select the col
 pub(crate) struct Mapping {
     numerics: Numerics,
     granularity: Granularity,
+    has_chosen_granularity: bool,
     is_utc: bool,
     writes_offsets: bool,
 }
@@ -73,7 +77,8 @@ pub(crate) struct Column {
     /// Whether the query must place the column's local times in the session's zone.
     needs_zone: bool,
     decoder: Decoder,
-    has_rounded: bool,
+    /// Whether the user has chosen milliseconds.
+    may_cut: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -82,12 +87,19 @@ enum Decoder {
     Integer,
     Real,
     Double,
-    NumericAsDouble { may_round: bool },
+    NumericAsDouble {
+        may_round: bool,
+    },
     Decimal,
     Bytes,
     Date,
     Time,
-    Timestamp { granularity: Granularity, writes_offsets: bool },
+    Timestamp {
+        granularity: Granularity,
+        writes_offsets: bool,
+    },
+    /// One of Debezium's types that keep microseconds.
+    Exact(Temporal),
     Text,
 }
 
@@ -111,13 +123,6 @@ impl Mapping {
         let is_utc = TimeZone::new(config)?.is_utc();
         let granularity = config.choice(GRANULARITY.name, &granularities)?;
         let offsets = config.get(UTC_OFFSET.name).map(|_| config.flag(UTC_OFFSET.name)).transpose()?;
-        if is_utc && offsets.is_none() && matches!(granularity, Granularity::Iso { .. }) {
-            config.note(
-                UTC_OFFSET.name,
-                "is not set, so the string of a timestamptz ends with +00:00; set it to true to confirm that, or to \
-                 false for the text of release 0.1.2, which has no zone",
-            );
-        }
         Ok(Self {
             numerics: match config.get(NUMERIC_MAPPING.name) {
                 Some(_) => config.choice(NUMERIC_MAPPING.name, &numerics)?,
@@ -125,15 +130,17 @@ impl Mapping {
                 None => Numerics::Decimal,
             },
             granularity,
+            has_chosen_granularity: !config.is_defaulted(GRANULARITY.name),
             is_utc,
             writes_offsets: offsets.unwrap_or(true) || !is_utc,
         })
     }
 
     /// A type without a counterpart in Connect becomes a string, which PostgreSQL reads back as the same value.
-    pub(crate) fn column(self, column: &ResultColumn, is_optional: bool) -> Column {
+    pub(crate) fn column(self, column: &ResultColumn, is_optional: bool, format: Format) -> Column {
         let Self { granularity, is_utc, writes_offsets, .. } = self;
         let (decoder, schema) = match column.sql_type {
+            _ if let Some(exact) = self.exact_time(column, format) => (Decoder::Exact(exact), exact.schema()),
             Sql::BOOL => (Decoder::Boolean, Schema::new(Type::Boolean)),
             Sql::INT2 => (Decoder::Integer, Schema::new(Type::Int16)),
             Sql::INT4 => (Decoder::Integer, Schema::new(Type::Int32)),
@@ -165,7 +172,20 @@ impl Mapping {
             field: Field { name: column.name.as_str().into(), schema: Arc::new(schema.with_optional(is_optional)) },
             needs_zone: !is_utc && column.sql_type == Sql::TIMESTAMP && !matches!(granularity, Granularity::Iso { .. }),
             decoder,
-            has_rounded: false,
+            may_cut: self.has_chosen_granularity,
+        }
+    }
+
+    /// The type for a column whose times are finer than Connect's, unless the user has chosen one.
+    fn exact_time(self, column: &ResultColumn, format: Format) -> Option<Temporal> {
+        if format != Format::Exact || self.has_chosen_granularity || (0..=3).contains(&column.type_modifier) {
+            return None;
+        }
+        match column.sql_type {
+            Sql::TIME => Some(Temporal::Time(Form::Micros)),
+            Sql::TIMESTAMP if self.is_utc => Some(Temporal::Timestamp(Form::Micros)),
+            Sql::TIMESTAMP | Sql::TIMESTAMPTZ => Some(Temporal::ZonedTimestamp { digits: 6 }),
+            _ => None,
         }
     }
 
@@ -196,17 +216,15 @@ impl Column {
         })
     }
 
-    pub(crate) fn value(&mut self, text: &str) -> anyhow::Result<Value> {
+    pub(crate) fn value(&self, text: &str) -> anyhow::Result<Value> {
         Ok(match self.decoder {
             Decoder::Boolean => Value::Boolean(text == "t"),
             Decoder::Integer => Value::Int(text.parse().context("not an integer")?),
             Decoder::Real => Value::Float(text.parse::<f32>()?.into()),
             Decoder::Double => Value::Float(text.parse()?),
             Decoder::NumericAsDouble { may_round } => {
-                if Number::parse(text).is_some_and(|number| !number.fits_double()) {
-                    ensure!(may_round, "a double would round the number; set {}=none", NUMERIC_MAPPING.name);
-                    self.has_rounded = true;
-                }
+                let is_kept = may_round || Number::parse(text).is_none_or(Number::fits_double);
+                ensure!(is_kept, "a double would round the number; set {}=none", NUMERIC_MAPPING.name);
                 Value::Float(text.parse()?)
             }
             Decoder::Decimal => Value::Decimal(text.to_owned()),
@@ -214,20 +232,9 @@ impl Column {
             Decoder::Date => Value::Int(Moment::parse(text).context(NO_LOGICAL_TYPE)?.days),
             Decoder::Time => self.millis(TimeOfDay::parse(text).context("not a time")?.nanos.into())?,
             Decoder::Timestamp { granularity, writes_offsets } => {
-                let nanos = || {
-                    let moment = Moment::parse(text).context(NO_LOGICAL_TYPE)?;
-                    ensure!(
-                        moment.is_instant() || !self.needs_zone,
-                        "{SKIPPED_TIME}; to keep local times, set {}=micros_iso_datetime_string",
-                        GRANULARITY.name
-                    );
-                    Ok(moment.epoch_nanos())
-                };
+                let nanos = || self.moment(text).map(Moment::epoch_nanos);
                 match granularity {
-                    Granularity::Logical => {
-                        let nanos = nanos()?;
-                        self.millis(nanos)?
-                    }
+                    Granularity::Logical => self.millis(nanos()?)?,
                     Granularity::Long { nanos_per_unit } => Value::Int(
                         (nanos()? / i128::from(nanos_per_unit))
                             .try_into()
@@ -242,23 +249,43 @@ impl Column {
                     }
                 }
             }
+            // Capture's codec reads an instant in UTC, and the session has the zone of `db.timezone`.
+            Decoder::Exact(zoned @ Temporal::ZonedTimestamp { .. }) if !text.ends_with("infinity") => {
+                zoned.read(&self.moment(text)?.zoned_text().replacen('T', " ", 1), &mut None)?
+            }
+            Decoder::Exact(Temporal::Timestamp(_)) if Moment::parse(text).is_some_and(is_beyond_micros) => {
+                bail!("the time does not fit an int64; set {}=micros_iso_datetime_string", GRANULARITY.name)
+            }
+            Decoder::Exact(temporal) => temporal.read(text, &mut None)?,
             Decoder::Text => Value::String(text.to_owned()),
         })
     }
 
-    /// Says what the values since the last call have lost, if anything.
-    pub(crate) fn take_loss(&mut self) -> Option<String> {
-        std::mem::take(&mut self.has_rounded).then(|| match self.decoder {
-            Decoder::NumericAsDouble { .. } => format!("loses digits; to keep them, set {}=none", NUMERIC_MAPPING.name),
-            _ => format!("loses its microseconds; to keep them, set {}=micros_iso_datetime_string", GRANULARITY.name),
-        })
+    fn moment(&self, text: &str) -> anyhow::Result<Moment> {
+        let moment = Moment::parse(text).context(NO_LOGICAL_TYPE)?;
+        ensure!(
+            moment.is_instant() || !self.needs_zone,
+            "{SKIPPED_TIME}; to keep local times, set {}=micros_iso_datetime_string",
+            GRANULARITY.name
+        );
+        Ok(moment)
     }
 
-    fn millis(&mut self, nanos: i128) -> anyhow::Result<Value> {
+    fn millis(&self, nanos: i128) -> anyhow::Result<Value> {
         let millis = nanos.div_euclid(NANOS_PER_MILLI.into());
-        self.has_rounded |= millis * i128::from(NANOS_PER_MILLI) != nanos;
+        if !self.may_cut && millis * i128::from(NANOS_PER_MILLI) != nanos {
+            bail!(Inexact(format!(
+                "the time would lose its microseconds; set {} to micros_iso_datetime_string, or to connect_logical to \
+                 accept that",
+                GRANULARITY.name
+            )));
+        }
         Ok(Value::Int(millis.try_into()?))
     }
+}
+
+fn is_beyond_micros(moment: Moment) -> bool {
+    i64::try_from(moment.epoch_nanos() / 1000).is_err()
 }
 
 /// A timestamp of the years 1 to 9999 with a fraction of fixed width. Only a `timestamptz` has an offset.

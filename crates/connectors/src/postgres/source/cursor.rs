@@ -9,12 +9,13 @@ use std::sync::Arc;
 use anyhow::{Context as _, ensure};
 use futures::TryStreamExt as _;
 use tokio_postgres::{Client, SimpleQueryMessage, SimpleQueryRow, SimpleQueryStream};
+use vltava_connect_api::format::{Format, Inexact};
 use vltava_connect_api::{Data, Fields, Offsets, Position, Record, Schema, SourceBatch, Type, Value};
 
 use super::columns::Column;
 use super::horizon;
 use super::identity::Identity;
-use super::select::{Order, Place, cut};
+use super::select::{Order, Place, cut, with_format};
 use super::tables::Table;
 
 /// What a field takes in a record besides its text.
@@ -23,7 +24,7 @@ const FIELD_OVERHEAD_BYTES: usize = 64;
 pub(crate) struct Cursor {
     pub(crate) table: Arc<Table>,
     identity: Option<Arc<Identity>>,
-    pub(crate) columns: Vec<Column>,
+    columns: Vec<Column>,
     schema: Arc<Schema>,
     limits: Limits,
     fetch: Option<Pin<Box<SimpleQueryStream>>>,
@@ -42,6 +43,7 @@ pub(crate) struct Limits {
     pub(crate) horizon: i64,
     /// The least time between two different values of the timestamp column.
     pub(crate) min_unit_micros: i64,
+    pub(crate) format: Format,
 }
 
 struct Row {
@@ -54,6 +56,7 @@ struct Row {
 struct Origins {
     table: Arc<Table>,
     identity: Option<Arc<Identity>>,
+    format: Format,
     /// How many rows precede the batch.
     emitted: usize,
     places: Vec<Place>,
@@ -93,6 +96,7 @@ impl Cursor {
         let mut origins = Origins {
             table: Arc::clone(&self.table),
             identity: self.identity.clone(),
+            format: self.limits.format,
             emitted: self.emitted,
             places: self.places.drain(..count).collect(),
             rejected: Vec::new(),
@@ -104,10 +108,15 @@ impl Cursor {
             match row.fields {
                 Ok(fields) => {
                     let value = Data::new(&self.schema, Value::Object(Box::new(fields)));
-                    batch.records.push(Record::new(Arc::clone(&self.table.topic), value));
+                    let headers = Vec::from_iter(self.limits.format.header());
+                    batch.records.push(Record::new(Arc::clone(&self.table.topic), value).with_headers(headers));
                 }
                 Err(cause) => {
-                    batch.reject(origins.of_row(index), cause);
+                    if cause.is::<Inexact>() {
+                        batch.stop_at(origins.of_row(index), cause);
+                    } else {
+                        batch.reject(origins.of_row(index), cause);
+                    }
                     origins.rejected.push(index);
                 }
             }
@@ -121,7 +130,7 @@ impl Cursor {
 
     /// Adds at least one row, unless there is none.
     async fn receive(&mut self, client: &Client) -> anyhow::Result<()> {
-        let Limits { batch_rows, horizon, min_unit_micros } = self.limits;
+        let Limits { batch_rows, horizon, min_unit_micros, .. } = self.limits;
         let (max_rows, mut bytes) =
             (self.rows.len() + batch_rows, self.rows.iter().map(|row| row.bytes).sum::<usize>());
         loop {
@@ -137,7 +146,7 @@ impl Cursor {
                     if place.timestamp_micros.is_some_and(|at| !horizon::is_complete(at, horizon, min_unit_micros)) {
                         break;
                     }
-                    let row = decode(&mut self.columns, &row);
+                    let row = decode(&self.columns, &row);
                     bytes += row.bytes;
                     self.rows.push(row);
                     self.places.push(place);
@@ -179,13 +188,14 @@ impl Origins {
     }
 
     fn offset(&self, place: Place) -> serde_json::Value {
-        self.identity.as_ref().map_or_else(|| place.to_offset(), |identity| identity.to_offset(place))
+        let offset = self.identity.as_ref().map_or_else(|| place.to_offset(), |identity| identity.to_offset(place));
+        with_format(offset, self.format)
     }
 }
 
-fn decode(columns: &mut [Column], row: &SimpleQueryRow) -> Row {
+fn decode(columns: &[Column], row: &SimpleQueryRow) -> Row {
     let (mut fields, mut bytes) = (Fields::with_capacity(columns.len()), FIELD_OVERHEAD_BYTES * columns.len());
-    for (index, column) in columns.iter_mut().enumerate() {
+    for (index, column) in columns.iter().enumerate() {
         let value = match row.try_get(index) {
             Ok(Some(text)) => {
                 bytes += text.len();

@@ -1,7 +1,9 @@
 //! Decides which rows are new, and where a batch may end.
 
 use anyhow::{Context as _, bail, ensure};
-use serde_json::{Map, Value};
+use serde::Deserialize as _;
+use serde_json::{Map, Value, json};
+use vltava_connect_api::format::Format;
 use vltava_connect_api::{Config, ConfigError};
 use vltava_pattern::Pattern;
 
@@ -11,6 +13,9 @@ use crate::postgres::values::names::{Case, quote};
 
 const INCREMENTING: &str = "incrementing.column.name";
 const TIMESTAMP: &str = "timestamp.column.name";
+
+/// A field of each offset.
+const FORMAT: &str = "vltava_format";
 
 /// The place of `-infinity`: a whole second before every timestamp.
 const NEGATIVE_INFINITY_MICROS: i64 = -9_000_000_000_000_000_000;
@@ -170,6 +175,16 @@ impl Order {
             .then(|| format!("SELECT 1 FROM {relation} s WHERE {} LIMIT 1", tests.join(" OR ")))
     }
 
+    /// Selects a row if the newest one after a place has about the current time of the zone `$1`.
+    pub(crate) fn select_if_current(&self, relation: &str, after: Place) -> Option<String> {
+        let timestamp = self.timestamp.as_ref()?;
+        let start = timestamp_literal(after.timestamp_micros.unwrap_or(NEGATIVE_INFINITY_MICROS));
+        Some(format!(
+            "SELECT 1 FROM {relation} s WHERE {timestamp} > {start} HAVING max({timestamp})::timestamp \
+             BETWEEN (now() - interval '15 minutes') AT TIME ZONE $1 AND (now() + interval '1 minute') AT TIME ZONE $1"
+        ))
+    }
+
     /// Selects `columns` of the rows after a place, in order. Each row ends with the two columns of its own place.
     /// `horizon` bounds the first column of the order: it is the last id, or the end of the timestamps.
     pub(crate) fn select(&self, relation: &str, columns: &str, after: Place, horizon: i64) -> String {
@@ -201,6 +216,16 @@ impl Order {
         };
         format!("SELECT {columns}, {micros}, {id} FROM {relation} s {clauses} {}", self.suffix)
     }
+}
+
+pub(crate) fn with_format(mut offset: Value, format: Format) -> Value {
+    offset[FORMAT] = json!(format);
+    offset
+}
+
+/// `None` for an offset of the Java connector or of an earlier release.
+pub(crate) fn stored_format(offset: &Value) -> Option<Format> {
+    Format::deserialize(offset.get(FORMAT)?).ok()
 }
 
 fn timestamp_literal(micros: i64) -> String {

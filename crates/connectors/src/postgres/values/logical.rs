@@ -66,6 +66,10 @@ pub(crate) fn convert(value: &Value, schema: Option<&Schema>, type_name: &str) -
             Value::Object(entries) => Some(hstore(&entries)?),
             other => bail!("{} does not fit hstore", other.type_name()),
         },
+        // Protobuf drops the schema's name.
+        (Value::String(text), "hstore") if let Ok(Value::Object(entries)) = json::from_text(text, None) => {
+            Some(hstore(&entries)?)
+        }
         (Value::Object(fields), "sparsevec") => Some(sparse_vector(fields)?),
         (Value::Object(fields), _) if name.starts_with("io.debezium.data.geometry.") => {
             geometry::text(fields, type_name)?

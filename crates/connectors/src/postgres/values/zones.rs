@@ -17,6 +17,7 @@ const MOVED: &str = "SELECT n FROM unnest($1, $2) WITH ORDINALITY u(t, is_instan
 const CHECKED_DAYS: Range<i64> = -2_440_000..106_760_000;
 
 pub(crate) const SKIPPED_TIME: &str = "the clocks of db.timezone skip this local time";
+pub(crate) const REPEATED_TIME: &str = "the local time of this instant occurs twice in db.timezone";
 
 /// The indexes of the local times that the zone skips, and of the instants whose local time is read as another instant.
 pub(crate) async fn moved(connection: &Connection, times: &[Moment]) -> anyhow::Result<Vec<usize>> {
