@@ -132,7 +132,12 @@ impl Modes {
                 if matches!(compatible.codec(types, *element, modifier), Some(Codec::Geometry(Shape::Box))) {
                     return self.unknown();
                 }
-                Some(Codec::Array(Box::new(self.codec(types, *element, modifier)?)))
+                let element = match self.codec(types, *element, modifier)? {
+                    // Debezium's schema allows no null in an array of enums.
+                    Codec::Enum(_) if self.is_exact() => Codec::Text(None),
+                    element => element,
+                };
+                Some(Codec::Array(Box::new(element)))
             }
             SqlType { is_native: true, .. } => self.native(found, modifier).or_else(|| self.unknown()),
             _ => self.unknown(),
