@@ -19,6 +19,13 @@ class Change(NamedTuple):
     key: Any
     value: Any
     headers: list[tuple[str, Any]]
+    offset: int
+
+    @property
+    def cut(self) -> int | None:
+        """Where a reread began, if this is the marker at its end."""
+        kind, *_, start = dict(self.headers).get("__vltava.sweep", b";").decode().split(";")
+        return int(start.partition(",")[0] or 0) if kind == "reread" else None
 
 
 def capture(database: Database, name: str, settings: Mapping[str, object] | None = None) -> dict[str, object]:
@@ -84,7 +91,7 @@ def set_offset(worker: Worker, name: str, value: Mapping[str, object]) -> None:
     assert status == 200, answer
 
 
-def read(cluster: Cluster, prefix: str) -> dict[str, list[Change]]:
+def read(cluster: Cluster, prefix: str, with_markers: bool = False) -> dict[str, list[Change]]:
     """The committed records of the topics that start with `prefix` and a dot, by the rest of their names."""
     settings = {"bootstrap.servers": cluster.bootstrap, "group.id": "reader", "enable.auto.commit": False}
     consumer = Consumer({**settings, "enable.partition.eof": True, "fetch.wait.max.ms": 20, **EAGER})
@@ -98,7 +105,9 @@ def read(cluster: Cluster, prefix: str) -> dict[str, list[Change]]:
             for message in consumer.consume(10_000, 0.05):
                 if (error := message.error()) is None:
                     key, value = (part and json.loads(part) for part in (message.key(), message.value()))
-                    changes[str(message.topic())].append(Change(key, value, list(message.headers() or [])))
+                    change = Change(key, value, list(message.headers() or []), message.offset() or 0)
+                    if with_markers or change.cut is None:
+                        changes[str(message.topic())].append(change)
                 elif error.code() == KafkaError._PARTITION_EOF:
                     unread.discard(str(message.topic()))
             return not unread

@@ -24,6 +24,10 @@ def replay(changes: list[Change]) -> Rows:
     for change in changes:
         if change.value is None:
             continue
+        if (cut := change.cut) is not None:
+            mentioned = {frozenset(it.key.items()) for it in changes if cut <= it.offset < change.offset and it.key}
+            table = {key: row for key, row in table.items() if key in mentioned}
+            continue
         if change.value["op"] == "t":
             table.clear()
             continue
@@ -49,7 +53,7 @@ def keyed(server: Database, table: str) -> Rows:
 
 def compare(cluster: Cluster, source: Database, name: str, table: str) -> tuple[list[int], list[int]]:
     """The ids of the source's rows that the copy lacks or has wrong, and those of the rows that only the copy has."""
-    copy, wanted = replay(read(cluster, name).get(f"public.{table}", [])), keyed(source, table)
+    copy, wanted = replay(read(cluster, name, True).get(f"public.{table}", [])), keyed(source, table)
     wrong = [row["id"] for key, row in wanted.items() if copy.get(key) != row]
     return wrong, sorted(row["id"] for key, row in copy.items() if key not in wanted)
 

@@ -82,7 +82,7 @@ class PooledCopy:
             pooled.sql(f"CREATE TABLE copy.{table} (LIKE {table} INCLUDING ALL, {added})")
         (self.worker,) = start_group(make_worker, name, 1, PLAIN_JSON | {"consumer.metadata.max.age.ms": 500})
         settings = debezium_sink(pooled, ",".join(f"{name}.public.{table}" for table in TABLES), "copy.${source.table}")
-        self.worker.create(settings | {"name": f"{name}-sink", "truncate.enabled": True})
+        self.worker.create(settings | {"name": f"{name}-sink"})
 
     def expect(self, cluster, table):
         """The rows that the topic adds up to. The sink never drops a column, so only the source's columns count."""
@@ -90,7 +90,7 @@ class PooledCopy:
         columns = self.pooled.sql(query).splitlines()
 
         def differences():
-            sides = replay(read(cluster, self.name)[f"public.{table}"]), keyed(self.pooled, f"copy.{table}")
+            sides = replay(read(cluster, self.name, True)[f"public.{table}"]), keyed(self.pooled, f"copy.{table}")
             wanted, found = ({(key, *map(row.get, columns)) for key, row in side.items()} for side in sides)
             return [dict(key) for key, *_ in wanted ^ found]
 

@@ -16,7 +16,7 @@ from changes import (
     switch,
     wait_for_offset,
 )
-from copies import expect_copy, gaps
+from copies import compare, expect_copy, gaps
 
 from harness.connect import TIMEOUT
 from harness.processes import wait_for
@@ -87,9 +87,11 @@ def test_a_restore_that_undoes_only_records_beyond_the_offset_is_reported(make_w
 
     def outcome():
         task = worker.task(name)
-        return "if it was restored" in gaps(worker, name) or "restored or" in task.get("trace", "")
+        return "all tables are read again" in worker.log_text() or "restored or" in task.get("trace", "")
 
     wait_for("a report", outcome, TIMEOUT)
+    if worker.task(name)["state"] == "RUNNING":
+        wait_for("an equal copy", lambda: compare(cluster, server, name, "t") == ([], []), TIMEOUT)
 
 
 @pytest.mark.long
@@ -140,7 +142,8 @@ def test_a_snapshot_on_an_older_slot_tells_a_restore_from_a_restart(worker, clus
     server.sql("INSERT INTO t VALUES (4)")
     server.sql(f"{NOISE}; {NOISE}")
     switch(worker, name, "resume")
-    wait_for("the gap", lambda: "may be skipped" in gaps(worker, name), TIMEOUT)
+    wait_for("an equal copy", lambda: compare(cluster, server, name, "t") == ([], []), TIMEOUT)
+    assert not worker.task(name)["gaps"]
 
 
 @pytest.mark.long

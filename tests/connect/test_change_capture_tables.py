@@ -39,7 +39,6 @@ ROUTER = {
     "transforms.r.topic.replacement": "$1",
     "transforms.r.key.enforce.uniqueness": "false",
 }
-STRICT = {"vltava.suspected.gaps.enable": "true"}
 #: Its tables cannot become unlogged.
 FILTERED = {"publication.autocreate.mode": "filtered"}
 TOASTED = "CREATE TABLE t (id int PRIMARY KEY, price int, note text)"
@@ -48,60 +47,59 @@ RELOAD = "TRUNCATE t; INSERT INTO t VALUES (3), (12);"
 THIRD = "CREATE TABLE t_3 PARTITION OF t FOR VALUES FROM (20) TO (30); INSERT INTO t VALUES (21);"
 SIGNALS = "CREATE TABLE signals (id text PRIMARY KEY, type text NOT NULL, data text)"
 
-#: The table with the rows 1 and 11, the settings, the migration, and the rows that the copy keeps with a gap.
+#: The table with the rows 1 and 11, the settings, and the migration.
 MIGRATIONS = {
-    "swap": (PLAIN, {}, f"{STAGED} DROP TABLE t; ALTER TABLE n RENAME TO t", [1, 11]),
-    "type": (PLAIN, {}, "ALTER TABLE t ALTER price TYPE bigint USING price * 100", []),
-    "values": (PLAIN, FILTERED, "ALTER TABLE t ALTER price TYPE int USING price * 100", []),
-    "column": (PLAIN, {}, "ALTER TABLE t RENAME price TO cost", []),
-    "filled": (PLAIN, {}, "ALTER TABLE t ADD a int; UPDATE t SET a = 1; ALTER TABLE t RENAME a TO b", []),
-    "default": (PLAIN, {}, "ALTER TABLE t ADD n int DEFAULT 7", []),
-    "django": (PARTITIONED, ROOT, "ALTER TABLE t ADD n int DEFAULT 7; ALTER TABLE t ALTER n DROP DEFAULT", []),
-    "readded": (PLAIN, {}, "ALTER TABLE t DROP price; ALTER TABLE t ADD price bigint", []),
-    "shifted": (PLAIN, STRICT, "ALTER TABLE t ALTER id TYPE int USING id + 100", [1, 11]),
-    "widened": (PLAIN, STRICT, "ALTER TABLE t ALTER id TYPE bigint USING id + 100", [1, 11]),
-    "unlogged": (TOASTED, STRICT, UNLOGGED, [1, 11]),
-    "truncated": (PLAIN, {"skipped.operations": ""}, "TRUNCATE t", [1, 11]),
+    "swap": (PLAIN, {}, f"{STAGED} DROP TABLE t; ALTER TABLE n RENAME TO t"),
+    "type": (PLAIN, {}, "ALTER TABLE t ALTER price TYPE bigint USING price * 100"),
+    "values": (PLAIN, FILTERED, "ALTER TABLE t ALTER price TYPE int USING price * 100"),
+    "column": (PLAIN, {}, "ALTER TABLE t RENAME price TO cost"),
+    "filled": (PLAIN, {}, "ALTER TABLE t ADD a int; UPDATE t SET a = 1; ALTER TABLE t RENAME a TO b"),
+    "default": (PLAIN, {}, "ALTER TABLE t ADD n int DEFAULT 7"),
+    "django": (PARTITIONED, ROOT, "ALTER TABLE t ADD n int DEFAULT 7; ALTER TABLE t ALTER n DROP DEFAULT"),
+    "readded": (PLAIN, {}, "ALTER TABLE t DROP price; ALTER TABLE t ADD price bigint"),
+    "shifted": (PLAIN, {}, "ALTER TABLE t ALTER id TYPE int USING id + 100"),
+    "widened": (PLAIN, {}, "ALTER TABLE t ALTER id TYPE bigint USING id + 100"),
+    "unlogged": (TOASTED, {}, UNLOGGED),
+    "truncated": (PLAIN, {}, "TRUNCATE t"),
     "label": (
         "CREATE TYPE mood AS ENUM ('sad'); CREATE TABLE t (id int PRIMARY KEY, price int, m mood DEFAULT 'sad')",
         {},
         "ALTER TYPE mood RENAME VALUE 'sad' TO 'glad'",
-        [],
     ),
-    "attach": (PARTITIONED, ROOT, f"{STAGED} ALTER TABLE t ATTACH PARTITION n FOR VALUES FROM (20) TO (30)", []),
-    "detach": (PARTITIONED, ROOT, "ALTER TABLE t DETACH PARTITION t_2", [11]),
-    "emptied": (PARTITIONED, ROOT, "TRUNCATE t_2", [11]),
-    "routed": (PARTITIONED, ROUTER, "TRUNCATE t_2", []),
+    "attach": (PARTITIONED, ROOT, f"{STAGED} ALTER TABLE t ATTACH PARTITION n FOR VALUES FROM (20) TO (30)"),
+    "detach": (PARTITIONED, ROOT, "ALTER TABLE t DETACH PARTITION t_2"),
+    "emptied": (PARTITIONED, ROOT, "TRUNCATE t_2"),
+    "routed": (PARTITIONED, ROUTER, "TRUNCATE t_2"),
 }
 
 #: Likewise, but one step erases the evidence of another.
 HIDING_MIGRATIONS = {
-    "untoasted": (PLAIN, STRICT, UNLOGGED, [1, 11]),
-    "both": (TOASTED, STRICT, f"{UNLOGGED}; ALTER TABLE t ALTER price TYPE bigint", [1, 11]),
-    "reloaded": (PLAIN, {}, RELOAD, []),
-    "reloaded_unlogged": (PLAIN, STRICT, f"{RELOAD} {UNLOGGED}", [3, 12]),
-    "reloaded_shifted": (PLAIN, STRICT, f"{RELOAD} ALTER TABLE t ALTER id TYPE int USING id + 100", [3, 12]),
-    "reloaded_emptied": (PARTITIONED, STRICT, f"{RELOAD} TRUNCATE t_2", [12]),
-    "emptied_altered": (PARTITIONED, STRICT, "TRUNCATE t_2; ALTER TABLE t ALTER price TYPE bigint", [11]),
-    "both_truncated": (f"CREATE TABLE u (id int PRIMARY KEY); {PLAIN}", {}, "SAVEPOINT a; TRUNCATE u, t", []),
-    "brief_partition": (PARTITIONED, ROOT, f"{THIRD} DROP TABLE t_3", [21]),
-    "new_partition": (PARTITIONED, STRICT, f"{THIRD} TRUNCATE t_3", [21]),
-    "widened_default": (PLAIN, {}, "ALTER TABLE t ADD n int DEFAULT 7, ALTER id TYPE bigint", []),
-    "widened_type": (PLAIN, {}, "ALTER TABLE t ALTER id TYPE bigint, ALTER price TYPE bigint USING price * 9", []),
-    "brief_column": (PLAIN, {}, "ALTER TABLE t ADD a int; UPDATE t SET a = 1; ALTER TABLE t DROP a, ADD a int", []),
+    "untoasted": (PLAIN, {}, UNLOGGED),
+    "both": (TOASTED, {}, f"{UNLOGGED}; ALTER TABLE t ALTER price TYPE bigint"),
+    "reloaded": (PLAIN, {}, RELOAD),
+    "reloaded_unlogged": (PLAIN, {}, f"{RELOAD} {UNLOGGED}"),
+    "reloaded_shifted": (PLAIN, {}, f"{RELOAD} ALTER TABLE t ALTER id TYPE int USING id + 100"),
+    "reloaded_emptied": (PARTITIONED, {}, f"{RELOAD} TRUNCATE t_2"),
+    "emptied_altered": (PARTITIONED, {}, "TRUNCATE t_2; ALTER TABLE t ALTER price TYPE bigint"),
+    "both_truncated": (f"CREATE TABLE u (id int PRIMARY KEY); {PLAIN}", {}, "SAVEPOINT a; TRUNCATE u, t"),
+    "brief_partition": (PARTITIONED, ROOT, f"{THIRD} DROP TABLE t_3"),
+    "new_partition": (PARTITIONED, {}, f"{THIRD} TRUNCATE t_3"),
+    "widened_default": (PLAIN, {}, "ALTER TABLE t ADD n int DEFAULT 7, ALTER id TYPE bigint"),
+    "widened_type": (PLAIN, {}, "ALTER TABLE t ALTER id TYPE bigint, ALTER price TYPE bigint USING price * 9"),
+    "brief_column": (PLAIN, {}, "ALTER TABLE t ADD a int; UPDATE t SET a = 1; ALTER TABLE t DROP a, ADD a int"),
 }
 
-#: The table with the rows 1 and 11, the maintenance, the rows that are read afterwards, and a warning or none at all.
+#: The table with the rows 1 and 11, the maintenance, and the rows that are read afterwards.
 MAINTENANCE = {
-    "vacuum": (PLAIN, "VACUUM FULL t", [], "if it was unlogged"),
-    "toasted": (TOASTED, "VACUUM FULL t", [], ""),
-    "defaulted": (f"{TOASTED}; ALTER TABLE t ADD n int DEFAULT 7", "VACUUM FULL t", [], ""),
-    "dropped": (PLAIN, "ALTER TABLE t DROP price; VACUUM FULL t", [], "if it was unlogged"),
-    "partitioned": (PARTITIONED, "VACUUM FULL t", [], "if that was truncated"),
-    "empty": (PARTITIONED, "CREATE TABLE t_3 PARTITION OF t FOR VALUES FROM (20) TO (30)", [], ""),
-    "attached": (PARTITIONED, "CREATE TABLE n (LIKE t); ALTER TABLE t ATTACH PARTITION n DEFAULT", [], "attached"),
-    "filled": (PARTITIONED, f"{STAGED} ALTER TABLE t ATTACH PARTITION n DEFAULT", [25], "attached"),
-    "widened": (PLAIN, "ALTER TABLE t ALTER id TYPE bigint", [], "if ALTER ... USING changed"),
+    "vacuum": (PLAIN, "VACUUM FULL t", [1, 11]),
+    "toasted": (TOASTED, "VACUUM FULL t", []),
+    "defaulted": (f"{TOASTED}; ALTER TABLE t ADD n int DEFAULT 7", "VACUUM FULL t", []),
+    "dropped": (PLAIN, "ALTER TABLE t DROP price; VACUUM FULL t", [1, 11]),
+    "partitioned": (PARTITIONED, "VACUUM FULL t", [1, 11]),
+    "empty": (PARTITIONED, "CREATE TABLE t_3 PARTITION OF t FOR VALUES FROM (20) TO (30)", []),
+    "attached": (PARTITIONED, "CREATE TABLE n (LIKE t); ALTER TABLE t ATTACH PARTITION n DEFAULT", []),
+    "filled": (PARTITIONED, f"{STAGED} ALTER TABLE t ATTACH PARTITION n DEFAULT", [25]),
+    "widened": (PLAIN, "ALTER TABLE t ALTER id TYPE bigint", [1, 11]),
 }
 
 
@@ -130,16 +128,19 @@ def test_a_table_that_enters_the_list_is_read(worker, cluster, source, name):
 
 
 @pytest.mark.long
-def test_a_migration_is_copied_or_is_a_gap(worker, cluster, database):
-    sources = migrate(worker, cluster, database, MIGRATIONS)
+def test_a_migration_is_copied(worker, cluster, database):
+    source = migrate(worker, cluster, database, MIGRATIONS)["migration_swap"]
+    source.sql("DROP TABLE t")
+    wait_for("the stored gap", lambda: "vltava_gaps" in offset(worker, "migration_swap"), TIMEOUT)
+    catch_up(worker, source, "migration_swap")
     worker.kill()
-    worker.start(capture(sources["migration_swap"], "migration_swap", {"table.include.list": "public.t"}))
+    worker.start(capture(source, "migration_swap", {"table.include.list": "public.t"}))
     gap = wait_for("the recorded gap", lambda: worker.task("migration_swap").get("last_gap"), TIMEOUT)
     assert "public.t was dropped" in gap["message"]
 
 
 @pytest.mark.long
-def test_a_migration_that_hides_another_is_copied_or_is_a_gap(worker, cluster, database):
+def test_a_migration_that_hides_another_is_copied(worker, cluster, database):
     migrate(worker, cluster, database, HIDING_MIGRATIONS)
 
 
@@ -156,17 +157,19 @@ def test_routine_maintenance_is_no_gap_and_reads_only_what_may_differ(worker, cl
         source.sql(f"{maintenance}; INSERT INTO t VALUES (2)")
         # A signal is carried out at a survey.
         signal(source, "resume-snapshot")
-    for name, source, _, _, reread, warning in cases:
+    for name, source, _, _, reread in cases:
         catch_up(worker, source, name)
         task, changes = worker.task(name), [event[:2] for event in events(cluster, name)]
         assert [change for change in changes[2:] if change != ("r", 2)] == [("c", 2), *(("r", id) for id in reread)]
-        assert not task["gaps"] and warning in "".join(task["warnings"]) and bool(warning) == bool(task["warnings"])
+        assert not task["gaps"] and not task["warnings"]
 
 
 @pytest.mark.long
 def test_a_wider_key_is_a_gap_only_if_its_bytes_change_and_its_topic_depends_on_them(worker, database):
+    """The connector may not remove rows, so no sweep repairs that."""
     schemas = {"key.converter": "org.apache.kafka.connect.json.JsonConverter"}
     single = {"topic.creation.default.partitions": 1, "topic.creation.default.replication.factor": 1}
+    single |= {"topic.creation.default.cleanup.policy": "delete", "skipped.operations": "t"}
     several = single | {"topic.creation.default.partitions": 3}
     compacted = single | {"topic.creation.default.cleanup.policy": "compact"}
     router = {"type": "org.apache.kafka.connect.transforms.RegexRouter", "regex": "(.*)", "replacement": "$1.x"}
@@ -196,7 +199,8 @@ def test_a_wider_key_is_a_gap_only_if_its_bytes_change_and_its_topic_depends_on_
     for name, (_, new, _, rows, count) in cases.items():
         catch_up(worker, sources[name], name)
         task = worker.task(name)
-        assert (task["records"], task["gaps"], bool(task["warnings"])) == (rows, count, new != "text"), (name, task)
+        is_read = new != "text"
+        assert (task["records"], task["gaps"], bool(task["warnings"])) == (rows * (1 + is_read), count, is_read), (name, task)
         assert ("the keys of table public.t" in offset(worker, name).get("vltava_gaps", "")) == bool(count)
 
 
@@ -237,7 +241,7 @@ def test_a_backfill_clears_only_the_gaps_that_it_repairs(worker, source, name):
         expect_gaps(worker, name, count)
     assert "vltava_gaps" not in offset(worker, name)
 
-    source.sql("TRUNCATE t")
+    source.sql("ALTER TABLE t RENAME id TO code")
     expect_gaps(worker, name, 1)
     command(worker, "snapshot", name, "public.t")
     catch_up(worker, source, name)
@@ -261,11 +265,11 @@ def test_the_command_acknowledges_gaps(make_worker, cluster, database, kind):
         worker = make_worker(PLAIN_JSON | group_settings(name), DistributedWorker).start()
     else:
         worker = make_worker(PLAIN_JSON).start()
-    source.sql(f"{PLAIN}; INSERT INTO t VALUES (1)")
-    reconfigure(worker, source, name, {})
+    source.sql(f"{PLAIN}; INSERT INTO t VALUES (1); CREATE TABLE u (n numeric(1))")
+    reconfigure(worker, source, name, {"event.converting.failure.handling.mode": "warn"})
     wait_for_offset(worker, name)
     for is_stopped in (False, True):
-        source.sql("TRUNCATE t")
+        source.sql("INSERT INTO u VALUES ('NaN')")
         expect_gaps(worker, name, 1)
         if is_stopped:
             switch(worker, name, "stop")
@@ -280,15 +284,15 @@ def test_the_command_acknowledges_gaps(make_worker, cluster, database, kind):
 def migrate(worker, cluster, database, migrations):
     sources = {f"migration_{case}": database.create(f"migration_{case}") for case in migrations}
     cases = [(*pair, *case) for pair, case in zip(sources.items(), migrations.values(), strict=True)]
-    for name, source, table, settings, _, _ in cases:
+    for name, source, table, settings, _ in cases:
         source.sql(f"{table}; INSERT INTO t VALUES (1, 1), (11, 2)")
-        reconfigure(worker, source, name, {"table.include.list": "public.t", "skipped.operations": "none"} | settings)
-    for name, source, _, _, migration, _ in cases:
+        reconfigure(worker, source, name, {"table.include.list": "public.t"} | settings)
+    for name, source, _, _, migration in cases:
         wait_for_offset(worker, name)
         source.sql(f"BEGIN; {migration}; COMMIT; INSERT INTO t VALUES (2, 3)")
-    for name, source, _, _, _, kept in cases:
-        assert expect_copy(worker, cluster, source, name) == kept, name
-        assert bool(worker.task(name)["gaps"]) == bool(kept), worker.task(name)
+    for name, source, *_ in cases:
+        assert expect_copy(worker, cluster, source, name) == [], name
+        assert not worker.task(name)["gaps"], worker.task(name)
     return sources
 
 
@@ -399,7 +403,9 @@ def test_a_key_that_keeps_its_values_is_a_gap_only_if_the_topic_depends_on_its_b
     for case, (kind, _, partitions, _) in cases.items():
         sources[case].sql(f"CREATE TABLE t (id {kind} PRIMARY KEY, n int); INSERT INTO t VALUES ('{7:032}', 0)")
         topics = {"topic.creation.default.partitions": partitions, "topic.creation.default.replication.factor": 1}
-        reconfigure(worker, sources[case], names[case], topics)
+        # No sweep repairs the topic of a connector that may not remove rows.
+        keeping = {"topic.creation.default.cleanup.policy": "delete", "skipped.operations": "t"}
+        reconfigure(worker, sources[case], names[case], topics | keeping)
     for case, (_, migration, _, _) in cases.items():
         wait_for_offset(worker, names[case])
         if is_stopped:
@@ -447,14 +453,14 @@ def test_autovacuum_does_not_keep_a_table_from_being_published(worker, cluster, 
 
 
 @pytest.mark.long
-def test_a_table_that_leaves_its_published_schema_for_a_moment_is_a_gap(worker, cluster, source, name):
+def test_a_table_that_leaves_its_published_schema_for_a_moment_is_read_again(worker, cluster, source, name):
     source.sql(f"{PLAIN}; INSERT INTO t VALUES (1); CREATE PUBLICATION dbz_publication FOR TABLES IN SCHEMA public")
     reconfigure(worker, source, name, {})
     catch_up(worker, source, name)
     assert not worker.task(name)["gaps"]
     source.sql("""CREATE SCHEMA s; ALTER TABLE t SET SCHEMA s; DELETE FROM s.t; ALTER TABLE s.t SET SCHEMA public;
         INSERT INTO t VALUES (2)""")
-    assert expect_copy(worker, cluster, source, name) == [1]
+    assert expect_copy(worker, cluster, source, name) == []
 
 
 def test_the_tables_of_a_sink_are_not_captured(worker, cluster, source, name):
@@ -578,7 +584,7 @@ def test_a_value_that_a_partition_did_not_log_is_not_a_null_key(worker, source, 
 
 
 @pytest.mark.long
-def test_a_table_that_leaves_the_list_for_a_while_is_a_gap(worker, cluster, source, name):
+def test_a_table_that_leaves_the_list_for_a_while_is_read_again(worker, cluster, source, name):
     source.sql(f"{PLAIN}; INSERT INTO t VALUES (1), (2)")
     reconfigure(worker, source, name, {})
     catch_up(worker, source, name)
@@ -591,4 +597,4 @@ def test_a_table_that_leaves_the_list_for_a_while_is_a_gap(worker, cluster, sour
     end = offset(worker, name)["lsn"]
     wait_for("the slot", lambda: int(source.sql(confirmed)) >= end, TIMEOUT, interval=0.2)
     reconfigure(worker, source, name, {})
-    assert expect_copy(worker, cluster, source, name) == [1]
+    assert expect_copy(worker, cluster, source, name) == []

@@ -210,8 +210,7 @@ def test_truncations_and_new_columns_are_followed(started, run, database, side):
         assert 'null in the new columns "note", "day",' in last_gap(started("ours"), f"{name}_a")
     else:
         assert started("ours").task(f"{name}_a")["gaps"] == 0
-    expect_rows(database, f"SELECT count(*) FROM {name}_public_{name}", "4")
-    wait_for("the gap", lambda: "set truncate.enabled=true" in started("ours").log_text(), TIMEOUT)
+    expect_rows(database, f"SELECT count(*) FROM {name}_public_{name}", "3")
 
 
 def last_gap(worker, sink):
@@ -222,13 +221,15 @@ def envelope(operation, after):
     return {"before": None, "after": after, "source": {"connector": "postgresql", "lsn": 1}, "op": operation}
 
 
-def test_what_cannot_be_restored_is_a_gap(make_worker, cluster, database, name):
+def test_a_missing_large_value_stops_the_sink_until_a_record_has_it(make_worker, cluster, database, name):
     database.sql(f"CREATE TABLE {name} (id integer PRIMARY KEY, n integer, body text)")
     update = envelope("u", {"id": 1, "n": 2, "body": "__debezium_unavailable_value"})
     write_pairs(cluster, name, encoded([({"id": 1}, update)]))
     worker = make_worker(PLAIN_JSON).start(confluent_sink(database, name, name))
-    assert "REPLICA IDENTITY FULL" in last_gap(worker, name)
-    assert database.sql(f"SELECT id, n, body IS NULL FROM {name}") == "1|2|t"
+    assert "vltava connect snapshot" in worker.wait_for_failure(name)["trace"]
+    assert database.sql(f"TABLE {name}") == ""
+    write_pairs(cluster, name, encoded([({"id": 1}, envelope("r", {"id": 1, "n": 2, "body": "large"}))]))
+    expect_rows(database, f"TABLE {name}", "1|2|large")
 
 
 def change(partition, key, operation, body=None, **keys):
@@ -276,7 +277,7 @@ def test_a_key_that_moves_to_another_partition(make_worker, cluster, database, n
     expect_rows(database, rows, "3|small")
     assert "run CREATE TABLE vltava_moved_rows" in worker.log_text()
     send(cluster, name, [change(0, None, "t")])
-    wait_for("the gap", lambda: "give the topic one partition" in last_gap(worker, name), TIMEOUT)
+    assert "no order with the topic's other partitions" in worker.wait_for_failure(name)["trace"]
 
 
 def test_a_table_for_envelopes_still_stores_them(make_worker, cluster, database, name):

@@ -155,7 +155,7 @@ def test_a_worker_that_is_paused_between_transactions_is_fenced(make_worker, clu
 
 
 @pytest.mark.long
-def test_a_pooled_user_who_may_not_create_tables_gets_gaps(make_worker, cluster, database, name):
+def test_a_pooled_user_who_may_not_create_tables_loses_no_large_value(make_worker, cluster, database, name):
     direct = database.create(name)
     direct.sql(f"""CREATE USER {name} PASSWORD '{PASSWORD}'; REVOKE CREATE ON SCHEMA public FROM public;
         CREATE TABLE {name}_copy (id int PRIMARY KEY, body text); INSERT INTO {name}_copy VALUES (1, 'large');
@@ -173,8 +173,7 @@ def test_a_pooled_user_who_may_not_create_tables_gets_gaps(make_worker, cluster,
         (worker,) = start_group(make_worker, name, 1)
         settings = sink(pooled, name, connection_user=name, pk_mode="record_key", delete_enabled=True)
         worker.create(settings | PLAIN_JSON | {"insert.mode": "upsert"})
-        expect_rows(direct, f"SELECT id FROM {name}_copy", "2")
-        wait_for("a gap", lambda: worker.task(f"{name}-sink").get("gaps"), TIMEOUT)
+        assert "unchanged large value" in worker.wait_for_failure(f"{name}-sink")["trace"]
     assert direct.sql("SELECT count(*) FROM pg_class WHERE relname LIKE 'vltava%'") == "0"
 
 

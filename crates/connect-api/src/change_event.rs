@@ -6,6 +6,9 @@ use crate::{Data, Fields, Record, Schema, Value};
 pub const NEW_KEY: &str = "__debezium.newkey";
 pub const OLD_KEY: &str = "__debezium.oldkey";
 
+/// The header with the connector's `topic.prefix`.
+pub const SERVER_NAME: &str = "__debezium.context.connectorLogicalName";
+
 /// A value with a row's state before and after a change.
 #[derive(Clone, Copy)]
 pub struct Envelope<'a> {

@@ -2,12 +2,15 @@
 
 use std::fmt;
 use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 
 use crate::format::FormatCheck;
 use crate::redelivery::Recoverable;
+use crate::sweep::Destinations;
+use crate::table_sink::TableSink;
 use crate::{Config, ConfigError, Offsets, Record, Setting};
 
 /// Reads an external system. After an error or a pause, the worker drops the source and creates another one.
@@ -46,6 +49,9 @@ pub trait Source: Send + Sized + 'static {
     #[doc(hidden)]
     fn attach_format_check(&mut self, _check: FormatCheck) {}
 
+    #[doc(hidden)]
+    fn attach_destinations(&mut self, _destinations: Arc<dyn Destinations>) {}
+
     /// Measures the bytes of write-ahead log that a database keeps for the connector, also without a task.
     fn retained_wal(&self) -> Option<BoxStream<'static, Option<u64>>> {
         None
@@ -80,6 +86,9 @@ pub struct SourceBatch {
     pub withdraws_gaps: bool,
     #[doc(hidden)]
     pub positions: Positions,
+    /// The topics whose records have one row for each key, so that they can be compacted. It names each once in a run.
+    #[doc(hidden)]
+    pub keyed_topics: Vec<Arc<str>>,
 }
 
 /// Where a record is in the external system.
@@ -209,6 +218,11 @@ pub trait Sink: Send + Sized + 'static {
 
     /// Returns the sink itself if it can tell which records its destination has lost.
     fn as_recoverable(&mut self) -> Option<&mut dyn Recoverable> {
+        None
+    }
+
+    #[doc(hidden)]
+    fn as_table_sink(&mut self) -> Option<&mut dyn TableSink> {
         None
     }
 }

@@ -16,6 +16,8 @@ pub mod number;
 mod offsets;
 pub mod redelivery;
 pub mod spelling;
+pub mod sweep;
+pub mod table_sink;
 #[doc(hidden)]
 pub mod text_fields;
 pub mod time;

@@ -1,9 +1,13 @@
 //! The connector classes that a worker knows.
 
+use std::sync::Arc;
+
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use vltava_connect_api::format::FormatCheck;
 use vltava_connect_api::redelivery::Recoverable;
+use vltava_connect_api::sweep::Destinations;
+use vltava_connect_api::table_sink::TableSink;
 use vltava_connect_api::{
     Config, ConfigError, JAVA_WORKERS, KeyCheck, Offsets, Record, Setting, Sink, SinkError, Source, SourceBatch,
 };
@@ -105,6 +109,7 @@ pub(crate) trait AnySource: Send {
     fn poll(&mut self) -> BoxFuture<'_, anyhow::Result<SourceBatch>>;
     fn attach(&mut self, worker: &Config, is_exactly_once: bool, key_check: KeyCheck, key_bytes_check: KeyCheck);
     fn attach_format_check(&mut self, check: FormatCheck);
+    fn attach_destinations(&mut self, destinations: Arc<dyn Destinations>);
     fn on_commit(&mut self, offsets: &Offsets);
     fn on_stop(&mut self, committed: &Offsets) -> Offsets;
     fn retained_wal(&self) -> Option<BoxStream<'static, Option<u64>>>;
@@ -129,6 +134,10 @@ impl<S: Source> AnySource for S {
         Source::attach_format_check(self, check);
     }
 
+    fn attach_destinations(&mut self, destinations: Arc<dyn Destinations>) {
+        Source::attach_destinations(self, destinations);
+    }
+
     fn on_commit(&mut self, offsets: &Offsets) {
         Source::on_commit(self, offsets);
     }
@@ -149,6 +158,7 @@ pub(crate) trait AnySink: Send {
     fn flush(&mut self) -> BoxFuture<'_, anyhow::Result<()>>;
     fn take_gaps(&mut self) -> Vec<String>;
     fn as_recoverable(&mut self) -> Option<&mut dyn Recoverable>;
+    fn as_table_sink(&mut self) -> Option<&mut dyn TableSink>;
 }
 
 impl<S: Sink> AnySink for S {
@@ -170,5 +180,9 @@ impl<S: Sink> AnySink for S {
 
     fn as_recoverable(&mut self) -> Option<&mut dyn Recoverable> {
         Sink::as_recoverable(self)
+    }
+
+    fn as_table_sink(&mut self) -> Option<&mut dyn TableSink> {
+        Sink::as_table_sink(self)
     }
 }

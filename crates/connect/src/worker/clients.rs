@@ -30,6 +30,8 @@ const CONSUMER_DEFAULTS: &[(&str, &str)] = &[
     ("isolation.level", "read_committed"),
     ("max.poll.records", "2000"),
     ("fetch.max.bytes", "2097152"),
+    // A sink does not poll while it removes the rows of a truncated table.
+    ("max.poll.interval.ms", "86400000"),
 ];
 
 /// A worker that was killed waits this long for its old member to leave the group.
@@ -49,6 +51,40 @@ pub(super) struct Clients {
     admin: Settings,
     /// The settings that no client knows.
     pub(super) unused: Vec<String>,
+}
+
+/// Of a compacted topic.
+#[derive(Clone, Copy)]
+pub(super) struct Compaction {
+    /// A reader that is less far behind misses no delete.
+    pub(super) keeps_changes_ms: i64,
+}
+
+impl Compaction {
+    /// Seven days, which is how long a topic keeps its records by default.
+    pub(super) const OF_CAPTURE: Self = Self { keeps_changes_ms: 7 * 24 * 3_600_000 };
+
+    const LAGS: [&str; 2] = ["min.compaction.lag.ms", "delete.retention.ms"];
+
+    /// `None` if the topic is not compacted.
+    pub(super) async fn of(mut admin: Admin, topic: &str) -> anyhow::Result<Option<Self>> {
+        admin.reach(|_| ()).await?;
+        let results = admin.describe_configs(None, &[(ConfigResourceType::Topic, topic.to_owned())]).await?;
+        let value = |name: &str| {
+            let config = results.iter().flat_map(|result| &result.configs).find(|config| config.name.as_str() == name);
+            config.and_then(|config| config.value.as_deref()).with_context(|| format!("cannot read {name} of {topic}"))
+        };
+        if !value("cleanup.policy")?.contains("compact") {
+            return Ok(None);
+        }
+        let [lag_ms, retention_ms] = Self::LAGS.map(|name| anyhow::Ok(value(name)?.parse::<i64>()?));
+        Ok(Some(Self { keeps_changes_ms: lag_ms?.max(retention_ms?) }))
+    }
+
+    pub(super) fn configs(self) -> Properties {
+        let lags = Self::LAGS.map(|name| (name.to_owned(), self.keeps_changes_ms.to_string()));
+        lags.into_iter().chain([("cleanup.policy".to_owned(), "compact".to_owned())]).collect()
+    }
 }
 
 /// Whether a top-level setting of the worker applies to all clients.
@@ -108,6 +144,17 @@ impl Clients {
     pub(super) fn producers_admin(&self) -> Admin {
         let ProducerConfig { bootstrap_servers, connection, max_block, .. } = &self.producer;
         Admin::with_security(bootstrap_servers, connection.clone(), self.producer_security.clone(), *max_block)
+    }
+
+    /// With the consumer's brokers and credentials.
+    pub(super) fn consumers_admin(&self) -> Admin {
+        let ConsumerConfig { bootstrap_servers, connection, .. } = &self.consumer;
+        Admin::with_security(
+            bootstrap_servers,
+            connection.clone(),
+            self.consumer_security.clone(),
+            self.producer.max_block,
+        )
     }
 
     /// In doubt, its answer is yes.
@@ -170,7 +217,16 @@ impl Clients {
         replication_factor: i16,
         configs: &Properties,
     ) -> anyhow::Result<()> {
-        let mut admin = self.admin().await?;
+        Self::ensure_topic_with(self.admin().await?, name, num_partitions, replication_factor, configs).await
+    }
+
+    pub(super) async fn ensure_topic_with(
+        mut admin: Admin,
+        name: &str,
+        num_partitions: i32,
+        replication_factor: i16,
+        configs: &Properties,
+    ) -> anyhow::Result<()> {
         if admin.topics(Some(&[name.to_owned()])).await?.iter().any(|topic| topic.error_code == 0) {
             return Ok(());
         }
@@ -194,9 +250,7 @@ async fn depends_on_key_bytes(mut admin: Admin, topic: Option<String>) -> Option
     if described.partitions.len() != 1 {
         return Some(described.error_code != ErrorCode::UnknownTopicOrPartition.code());
     }
-    let result = admin.describe_configs(None, &[(ConfigResourceType::Topic, topic?)]).await.ok()?.pop()?;
-    let policy = result.configs.into_iter().find(|config| config.name.as_str() == "cleanup.policy")?;
-    Some(policy.value?.contains("compact"))
+    Some(Compaction::of(admin, &topic?).await.ok()?.is_some())
 }
 
 fn check_overrides(worker: &Config, connector: &Config, origin: Origin) -> Result<(), ConfigError> {

@@ -1,5 +1,8 @@
 //! Consumes a sink's topics, and commits the offsets of the records that the sink has flushed.
 
+mod sweep;
+mod tables;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,11 +10,16 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use vltava_client::consumer::{ConsumeError, OffsetAndMetadata, OffsetReset, PositionReset, ResetCause};
 use vltava_client::{Consumer, ConsumerEvent, ConsumerRecord, Start, TopicPartition};
+use vltava_connect_api::change_event::{Envelope, Operation};
+use vltava_connect_api::sweep::Marker;
+use vltava_connect_api::table_sink::MissingValue;
 use vltava_connect_api::{Record, SinkError, SourceBatch};
 use vltava_connect_converters::RegistryFailure;
 use vltava_types::{Offset, TopicId};
 
+use super::clients::Compaction;
 use super::context::Context;
+use super::copy_state::{self, CopyState, Doubt};
 use super::dead_letters::{self, DeadLetters, Stage};
 use super::pipeline::Stages;
 use super::rewinds::Rewinds;
@@ -24,6 +32,9 @@ const EARLIEST: i64 = -2;
 
 const LOOKUP_BACKOFF: Duration = Duration::from_secs(1);
 
+/// How soon a sink that does not create its topics finds them.
+const NEW_TOPIC_INTERVAL: Duration = Duration::from_secs(2);
+
 struct SinkTask<'a> {
     context: &'a Context<'a>,
     sink: Box<dyn AnySink>,
@@ -34,12 +45,21 @@ struct SinkTask<'a> {
     /// The topic to which each position belongs.
     topic_ids: BTreeMap<TopicPartition, TopicId>,
     rewinds: Rewinds,
+    copy: CopyState,
+    /// By topic, as far as it was needed.
+    compactions: BTreeMap<String, Option<Compaction>>,
 }
 
 /// The task cannot continue, and the polled records from `index` on are not done.
 struct Stopped {
     index: usize,
     error: anyhow::Error,
+}
+
+enum Processed {
+    Completely,
+    /// The task was asked to stop within a marker, so it must not commit.
+    Interrupted,
 }
 
 pub(super) async fn run(
@@ -64,13 +84,21 @@ pub(super) async fn run(
         started = start => started?,
         () = context.stopped() => return Ok(()),
     };
-    let mut consumer = context.clients.group_consumer();
+    let mut clients = context.clients.clone();
+    // Change capture must be the one to create a table's topic, or it would not be compacted.
+    let is_keyed = sink.as_table_sink().is_some_and(|sink| sink.removals().is_some());
+    if is_keyed && matches!(options.subscription, Subscription::Topics(_)) {
+        clients.consumer.allow_auto_create_topics = false;
+        clients.consumer.metadata_max_age = clients.consumer.metadata_max_age.min(NEW_TOPIC_INTERVAL);
+    }
+    let mut consumer = clients.group_consumer();
     match options.subscription {
         Subscription::Topics(topics) => consumer.subscribe(topics)?,
         Subscription::Pattern(pattern) => consumer.subscribe_matching(move |topic| pattern.is_match(topic))?,
     }
-    let (committed, topic_ids) = Default::default();
-    let mut task = SinkTask { context, sink, stages, consumer, dead_letters, committed, topic_ids, rewinds };
+    let (committed, topic_ids, copy, compactions) = Default::default();
+    let mut task =
+        SinkTask { context, sink, stages, consumer, dead_letters, committed, topic_ids, rewinds, copy, compactions };
     let outcome = task.copy().await;
     let closed = task.consumer.close().await;
     outcome.and(closed.map_err(Into::into))
@@ -78,6 +106,7 @@ pub(super) async fn run(
 
 impl SinkTask<'_> {
     async fn copy(&mut self) -> anyhow::Result<()> {
+        self.load_copy_state().await?;
         let mut committed_at = Instant::now();
         loop {
             // A rewind must not make `auto.offset.reset` skip records or fail the task.
@@ -90,12 +119,19 @@ impl SinkTask<'_> {
             };
             for reset in self.consumer.take_position_resets() {
                 self.context.on_gap(describe(&reset));
+                if let Some(state) = self.copy.partitions.get_mut(&reset.partition) {
+                    state.epoch = None;
+                    if self.copy.removals.is_some() && reset.cause == ResetCause::OutOfRange {
+                        state.doubt = Some(if reset.from < reset.to { Doubt::Deleted } else { Doubt::Recreated });
+                    }
+                }
                 if reset.to < reset.from || !rewinding.contains(&reset.partition) {
                     self.forget(&BTreeSet::from([reset.partition.clone()]));
                 }
                 // A new topic that is shorter can also look truncated, and the consumer then goes only to its end.
                 if reset.to < reset.from && (reset.cause == ResetCause::OutOfRange || reset.to == Offset(0)) {
                     self.topic_ids.remove(&reset.partition);
+                    self.copy.partitions.remove(&reset.partition);
                 }
             }
             let is_due = match event {
@@ -104,7 +140,11 @@ impl SinkTask<'_> {
                     if !rewound.is_empty() {
                         records.retain(|record| !rewound.contains_key(&partition_of(record)));
                     }
-                    if let Err(Stopped { index, error }) = self.deliver(&records).await {
+                    let outcome = self.process(&records).await;
+                    if let Ok(Processed::Interrupted) = outcome {
+                        return Ok(());
+                    }
+                    if let Err(Stopped { index, error }) = outcome {
                         // A restart then begins with the first record that is not done.
                         if let Err(error) = self.commit(&records[index..]).await {
                             self.context.on_error(format!("cannot commit offsets: {error:#}"));
@@ -115,7 +155,11 @@ impl SinkTask<'_> {
                     tokio::task::yield_now().await;
                     committed_at.elapsed() >= self.context.worker.config.flush_interval
                 }
-                ConsumerEvent::Records(_) | ConsumerEvent::Revoked(_) => true,
+                ConsumerEvent::Records(_) => {
+                    self.on_idle().await;
+                    true
+                }
+                ConsumerEvent::Revoked(_) => true,
                 ConsumerEvent::Assigned(partitions) => {
                     for partition in &partitions {
                         self.topic_ids.remove(partition);
@@ -127,6 +171,7 @@ impl SinkTask<'_> {
                         // Without a commit, whose rewind could undo a skip.
                         () = context.stopped() => return Ok(()),
                     }
+                    self.resume_partitions(&partitions).await?;
                     false
                 }
                 ConsumerEvent::Lost(_) => false,
@@ -138,8 +183,22 @@ impl SinkTask<'_> {
         }
     }
 
-    /// Puts each run of valid records before it handles the invalid record that ends the run.
-    async fn deliver(&mut self, polled: &[ConsumerRecord]) -> Result<(), Stopped> {
+    /// After a marker, the consumer polls the remaining records again.
+    async fn process(&mut self, polled: &[ConsumerRecord]) -> Result<Processed, Stopped> {
+        self.admit(polled).await.map_err(|error| Stopped { index: 0, error })?;
+        let Some(index) = self.deliver(polled).await? else { return Ok(Processed::Completely) };
+        let context = self.context;
+        tokio::select! {
+            biased;
+            swept = self.sweep(&polled[index..]) => swept.map_err(|error| Stopped { index, error })?,
+            () = context.stopped() => return Ok(Processed::Interrupted),
+        }
+        Ok(Processed::Completely)
+    }
+
+    /// Puts each run of valid records before it handles the invalid record that ends the run. Ends at a marker that the
+    /// sink must apply, and returns its index.
+    async fn deliver(&mut self, polled: &[ConsumerRecord]) -> Result<Option<usize>, Stopped> {
         let (mut records, mut indexes) = (Vec::with_capacity(polled.len()), Vec::with_capacity(polled.len()));
         let mut bytes = 0;
         for (index, consumed) in polled.iter().enumerate() {
@@ -154,7 +213,14 @@ impl SinkTask<'_> {
             if index == 0 || !Arc::ptr_eq(&polled[index - 1].topic, &consumed.topic) {
                 self.context.status.on_topic(&consumed.topic);
             }
-            match self.decode(consumed).await {
+            let decoded = match self.convert(consumed).await {
+                Ok(record) if self.copy.removals.is_some() && is_marker(&record) => {
+                    return self.put(polled, &records, &indexes).await.map(|()| Some(index));
+                }
+                Ok(record) => self.transform(record),
+                Err(error) => Err(error),
+            };
+            match decoded {
                 Ok(Some(record)) => {
                     records.push(record);
                     indexes.push(index);
@@ -171,12 +237,14 @@ impl SinkTask<'_> {
                 }
             }
         }
-        self.put(polled, &records, &indexes).await
+        self.put(polled, &records, &indexes).await.map(|()| None)
     }
 
-    async fn decode(&mut self, consumed: &ConsumerRecord) -> Result<Option<Record>, (Stage, anyhow::Error)> {
-        let Stages { key_converter, value_converter, transforms, .. } = &mut self.stages;
-        let key = key_converter.decode_part(&consumed.topic, consumed.key.as_ref(), &consumed.headers).await;
+    async fn convert(&mut self, consumed: &ConsumerRecord) -> Result<Record, (Stage, anyhow::Error)> {
+        let Stages { key_converter, value_converter, .. } = &mut self.stages;
+        let is_padded = Marker::of(&consumed.headers).is_some();
+        let key = consumed.key.as_ref().map(|key| if is_padded { Marker::unpad(key) } else { key.clone() });
+        let key = key_converter.decode_part(&consumed.topic, key.as_ref(), &consumed.headers).await;
         let key = key.map_err(|error| (Stage::KeyConverter, error))?;
         let value = value_converter.decode_part(&consumed.topic, consumed.value.as_ref(), &consumed.headers).await;
         let value = value.map_err(|error| (Stage::ValueConverter, error))?;
@@ -186,7 +254,15 @@ impl SinkTask<'_> {
             .with_partition(consumed.partition);
         record.offset = Some(consumed.offset);
         record.timestamp = Some(consumed.timestamp).filter(|timestamp| timestamp.0 >= 0);
-        let is_kept = transforms.apply(&mut record).map_err(|error| (Stage::Transformation, error))?;
+        Ok(record)
+    }
+
+    fn transform(&mut self, mut record: Record) -> Result<Option<Record>, (Stage, anyhow::Error)> {
+        // Such a marker only has the form of a delete.
+        if Marker::of(&record.headers).is_some() && !is_truncation_event(&record) {
+            return Ok(None);
+        }
+        let is_kept = self.stages.transforms.apply(&mut record).map_err(|error| (Stage::Transformation, error))?;
         Ok(is_kept.then_some(record))
     }
 
@@ -197,6 +273,11 @@ impl SinkTask<'_> {
             if let Some(sink) = self.sink.as_recoverable() {
                 let consumed = indexes[next..].iter().map(|index| &polled[*index]);
                 sink.set_origins(consumed.map(|record| (&*record.topic, record.partition, record.offset)).collect());
+            }
+            if self.sink.as_table_sink().is_some() {
+                let consumed = Vec::from_iter(indexes[next..].iter().map(|index| &polled[*index]));
+                let prepared = self.prepare_put(&consumed, &records[next..]).await;
+                prepared.map_err(|error| Stopped { index: indexes[next], error })?;
             }
             match self.sink.put(&records[next..]).await {
                 Ok(()) => {
@@ -209,14 +290,31 @@ impl SinkTask<'_> {
                         self.context.status.on_progress(written);
                     }
                     let index = indexes[next + written];
-                    self.reject(&polled[index], Stage::TaskPut, cause)
-                        .await
-                        .map_err(|error| Stopped { index, error })?;
+                    let handled = self.on_rejection(&polled[index], &records[next + written], cause).await;
+                    handled.map_err(|error| Stopped { index, error })?;
                     next += written + 1;
                 }
             }
         }
         Ok(())
+    }
+
+    async fn on_rejection(
+        &mut self,
+        consumed: &ConsumerRecord,
+        record: &Record,
+        cause: anyhow::Error,
+    ) -> anyhow::Result<()> {
+        if cause.is::<MissingValue>() {
+            if self.is_repaired_later(consumed, record).await? {
+                return Ok(());
+            }
+            // The task restarts, because a reread may be on its way.
+            if !self.stages.tolerates_errors {
+                return Err(cause.context(dead_letters::place(consumed)));
+            }
+        }
+        self.reject(consumed, Stage::TaskPut, cause).await
     }
 
     async fn reject(&mut self, record: &ConsumerRecord, stage: Stage, cause: anyhow::Error) -> anyhow::Result<()> {
@@ -230,7 +328,12 @@ impl SinkTask<'_> {
 
     /// Commits everything polled except `undone`.
     async fn commit(&mut self, undone: &[ConsumerRecord]) -> anyhow::Result<()> {
+        if let Err(error) = self.store_copy_state().await {
+            self.context.on_error(format!("cannot store the sink's state: {error:#}"));
+        }
         let mut offsets = self.positions(undone);
+        let starts_at_earliest = self.context.clients.consumer.auto_offset_reset == OffsetReset::Earliest;
+        offsets.retain(|partition, _| self.copy.may_commit(partition, starts_at_earliest));
         if offsets == self.committed && self.sink.as_recoverable().is_none() {
             self.sink.take_gaps().into_iter().for_each(|gap| self.context.on_gap(gap));
             return Ok(());
@@ -259,10 +362,11 @@ impl SinkTask<'_> {
                 dead_letters.flush().await?;
             }
             let mark = self.rewinds.mark();
-            let marked =
-                Vec::from_iter(offsets.iter().map(|(it, offset)| {
-                    (it.clone(), OffsetAndMetadata { offset: *offset, metadata: mark.to_owned() })
-                }));
+            let marked = Vec::from_iter(offsets.iter().map(|(partition, &offset)| {
+                let epoch = self.copy.partitions.get(partition).and_then(|state| state.epoch);
+                let metadata = epoch.map_or_else(|| mark.to_owned(), |epoch| copy_state::metadata(epoch, offset));
+                (partition.clone(), OffsetAndMetadata { offset, metadata })
+            }));
             if let Err(error) = self.consumer.commit_offsets(marked).await {
                 // The next commit includes these offsets, or the next owner delivers the records again.
                 self.context.on_error(format!("cannot commit offsets: {error}"));
@@ -380,6 +484,7 @@ impl SinkTask<'_> {
             if old.zip(new).is_some_and(|(old, new)| old != new) {
                 self.consumer.seek(partition.clone(), Start::Earliest);
                 self.committed.remove(&partition);
+                self.copy.partitions.remove(&partition);
                 rewound.insert(partition.topic.clone());
                 recreated.insert(partition.clone());
             }
@@ -392,6 +497,14 @@ impl SinkTask<'_> {
         }
         Ok(rewound)
     }
+}
+
+fn is_marker(record: &Record) -> bool {
+    Marker::of(&record.headers).is_some() || is_truncation_event(record)
+}
+
+fn is_truncation_event(record: &Record) -> bool {
+    Envelope::of(&record.value).is_some_and(|envelope| envelope.operation == Operation::Truncate)
 }
 
 fn partition_of(record: &ConsumerRecord) -> TopicPartition {

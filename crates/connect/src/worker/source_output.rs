@@ -163,6 +163,14 @@ impl<'a> Output<'a> {
         }
     }
 
+    /// Waits until the brokers have the records so far.
+    pub(super) async fn flush(&mut self) -> anyhow::Result<()> {
+        match &mut self.mode {
+            Mode::AtLeastOnce(producer, _) => producer.flush().await,
+            Mode::ExactlyOnce { producer, failure, .. } => explain(producer.flush().await, failure),
+        }
+    }
+
     /// Commits the records so far together with these offsets.
     pub(super) async fn commit(&mut self, offsets: Offsets) -> anyhow::Result<()> {
         let records = self.topic.as_ref().map(|topic| self.encoder.records(topic, &offsets)).unwrap_or_default();

@@ -10,13 +10,16 @@ use std::time::Duration;
 use anyhow::ensure;
 use tokio::time::{Instant, timeout};
 use vltava_client::ProducerRecord;
-use vltava_connect_api::{InvalidRecord, Offsets, Position, Positions, Record, Rejection, SourceBatch};
+use vltava_connect_api::change_event::{Envelope, Operation};
+use vltava_connect_api::sweep::Marker;
+use vltava_connect_api::{InvalidRecord, Offsets, Position, Positions, Record, Rejection, SourceBatch, Value};
 use vltava_connect_converters::RegistryFailure;
 use vltava_host::clock;
 
 use super::accepted::{self, Accepted};
 use super::checked_producer::LateRefusal;
 use super::context::Context;
+use super::destinations::{self, SourceTopics};
 use super::pipeline::Stages;
 use super::refusals::{Refusals, Replay};
 use super::source_options::SourceOptions;
@@ -54,6 +57,16 @@ struct SourceTask<'a> {
     /// Whether `uncommitted` covers every record sent. Only then may a transaction commit.
     is_covered: bool,
     created_topics: BTreeSet<Arc<str>>,
+    /// See [`SourceBatch::keyed_topics`].
+    keyed_topics: BTreeSet<Arc<str>>,
+}
+
+/// A record after the transforms and converters.
+struct Encoded {
+    record: ProducerRecord,
+    /// Whether its topic is new to this run, and has one row for each key.
+    is_keyed: bool,
+    is_truncation_event: bool,
 }
 
 /// A batch on its way to the producer.
@@ -83,6 +96,10 @@ pub(super) async fn run(
     let key_bytes_check = context.clients.key_check(true, stages.transforms.routes());
     source.attach(&context.worker.config.values, output.is_transactional(), key_check, key_bytes_check);
     source.attach_format_check(topic_format::check(&context.clients, stages.transforms.routes()));
+    source.attach_destinations(Arc::new(SourceTopics {
+        clients: context.clients.clone(),
+        routes: stages.transforms.routes(),
+    }));
     source.resume(&offsets)?;
     let mut task = SourceTask {
         context,
@@ -97,6 +114,7 @@ pub(super) async fn run(
         committed: Offsets::default(),
         is_covered: true,
         created_topics: BTreeSet::new(),
+        keyed_topics: BTreeSet::new(),
     };
     let copied = task.copy(&mut *source).await;
     let outcome = copied.and(task.commit().await);
@@ -155,8 +173,10 @@ impl SourceTask<'_> {
             earlier_gaps,
             withdraws_gaps,
             positions,
+            keyed_topics,
             ..
         } = batch;
+        self.keyed_topics.extend(keyed_topics);
         if withdraws_gaps {
             self.context.status.update(|report| (report.gaps, report.last_gap) = (0, None));
         }
@@ -174,7 +194,7 @@ impl SourceTask<'_> {
             while let Some(rejection) = rejections.next_if(|rejection| rejection.index <= index) {
                 self.reject(&mut delivery, rejection).await?;
             }
-            let encoded = match self.encode(&mut record).await {
+            let Encoded { record: mut encoded, is_keyed, is_truncation_event } = match self.encode(&mut record).await {
                 Ok(Some(encoded)) => encoded,
                 Ok(None) => continue,
                 Err(error) if error.is::<RegistryFailure>() => {
@@ -191,9 +211,22 @@ impl SourceTask<'_> {
                 self.context.status.on_topic(&record.topic);
                 if !self.created_topics.contains(&record.topic) {
                     self.checkpoint(&mut delivery, index).await?;
-                    self.create_topic(&record.topic).await?;
+                    self.create_topic(&record.topic, is_keyed).await?;
                 }
                 last_topic = Some(record.topic);
+            }
+            if let Some(marker) = Marker::of(&encoded.headers) {
+                self.checkpoint(&mut delivery, index).await?;
+                self.send_pending(&mut delivery).await?;
+                self.output.flush().await?;
+                if !destinations::stamp(&self.context.clients, &mut encoded, marker, is_truncation_event).await? {
+                    self.context.on_gap(format!(
+                        "topic {} was created again while its table was read, so targets may differ from the table; run \
+                         vltava connect snapshot",
+                        encoded.topic
+                    ));
+                    continue;
+                }
             }
             if self.refusals.is_suspect(&encoded) || !self.accepted.covers(&encoded, now) {
                 // Many such records could outlast the time that the task has to commit and stop.
@@ -218,10 +251,16 @@ impl SourceTask<'_> {
         Ok(())
     }
 
-    async fn encode(&mut self, record: &mut Record) -> anyhow::Result<Option<ProducerRecord>> {
+    async fn encode(&mut self, record: &mut Record) -> anyhow::Result<Option<Encoded>> {
+        let topic = Arc::clone(&record.topic);
+        let row_key = self.keyed_topics.contains(&topic).then(|| record.key.value.clone());
         if !self.stages.transforms.apply(record)? {
             return Ok(None);
         }
+        self.keyed_topics.remove(&topic);
+        let is_keyed = row_key.is_some_and(|key| keeps_key(&key, &record.key.value))
+            && (record.topic == topic || self.stages.transforms.routes().destination(&topic).is_some());
+        let is_truncation_event = Envelope::of(&record.value).is_some_and(|it| it.operation == Operation::Truncate);
         let Stages { key_converter, value_converter, .. } = &mut self.stages;
         let encoded = ProducerRecord {
             topic: String::from(&*record.topic),
@@ -238,17 +277,17 @@ impl SourceTask<'_> {
             size + RECORD_OVERHEAD_BYTES <= limit,
             "its {size} bytes do not fit the producer's max.request.size of {limit}"
         );
-        Ok(Some(encoded))
+        Ok(Some(Encoded { record: encoded, is_keyed, is_truncation_event }))
     }
 
     /// An invalid name fails the task even with `errors.tolerance=all`, which would otherwise skip all its records.
-    async fn create_topic(&mut self, topic: &Arc<str>) -> anyhow::Result<()> {
+    async fn create_topic(&mut self, topic: &Arc<str>, is_keyed: bool) -> anyhow::Result<()> {
         let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
         ensure!(
             (1..=MAX_TOPIC_BYTES).contains(&topic.len()) && topic.bytes().all(is_legal),
             "{topic:?} is not a topic name, which has 1 to {MAX_TOPIC_BYTES} letters, digits, dots, underscores and hyphens"
         );
-        self.options.topic_creation.ensure(topic, &self.context.clients).await?;
+        self.options.topic_creation.ensure(topic, is_keyed, &self.context.clients).await?;
         if self.created_topics.len() >= MAX_CREATED_TOPICS {
             self.created_topics.clear();
         }
@@ -347,6 +386,15 @@ impl SourceTask<'_> {
         self.uncommitted_records = 0;
         self.refusals.on_commit();
         Ok(())
+    }
+}
+
+/// Whether the transforms have left all of a row's key in the record's.
+fn keeps_key(before: &Value, after: &Value) -> bool {
+    match (before, after) {
+        (Value::Object(before), Value::Object(after)) => before.iter().all(|(name, it)| after.get(name) == Some(it)),
+        (Value::Object(before), after) => before.values().eq([after]),
+        _ => false,
     }
 }
 

@@ -1,9 +1,10 @@
 //! The topics that a source creates (KIP-158).
 
+use vltava_client::AdminError;
 use vltava_connect_api::{Config, ConfigError, Properties};
 use vltava_pattern::Pattern;
 
-use super::clients::Clients;
+use super::clients::{Clients, Compaction};
 
 const PREFIX: &str = "topic.creation.";
 const DEFAULT: &str = "default";
@@ -13,6 +14,7 @@ const DEFAULT: &str = "default";
 pub(super) struct TopicCreation {
     /// The default group is the last.
     groups: Vec<Group>,
+    is_enabled: bool,
 }
 
 struct Group {
@@ -34,7 +36,7 @@ impl TopicCreation {
         let section = |name: &str| config.section(&format!("{PREFIX}{name}."));
         let (names, default) = (names(config), section(DEFAULT));
         if names.len() == 1 && default.values().is_empty() {
-            return Ok(Self::default());
+            return Ok(Self { groups: Vec::new(), is_enabled: true });
         }
         let group = |name: &String| {
             let own = section(name);
@@ -56,18 +58,32 @@ impl TopicCreation {
                 configs,
             })
         };
-        Ok(Self { groups: names.iter().map(group).collect::<Result<_, ConfigError>>()? })
+        Ok(Self { groups: names.iter().map(group).collect::<Result<_, ConfigError>>()?, is_enabled: true })
     }
 
-    /// Creates the topic by the first group that matches it, unless it exists.
-    pub(super) async fn ensure(&self, topic: &str, clients: &Clients) -> anyhow::Result<()> {
+    /// Creates the topic by the first group that matches it, unless it exists. If it `is_keyed`, it is compacted, unless
+    /// its group says how long it keeps records.
+    pub(super) async fn ensure(&self, topic: &str, is_keyed: bool, clients: &Clients) -> anyhow::Result<()> {
         let matches = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.is_match(topic));
-        match self.groups.iter().find(|group| matches(&group.include) && !matches(&group.exclude)) {
-            Some(group) => {
-                clients.ensure_topic(topic, group.partitions, group.replication_factor, &group.configs).await
+        let mut configs = if is_keyed { Compaction::OF_CAPTURE.configs() } else { Properties::new() };
+        if let Some(group) = self.groups.iter().find(|group| matches(&group.include) && !matches(&group.exclude)) {
+            let has_retention = group.configs.keys().any(|name| name.starts_with("retention."));
+            if has_retention || group.configs.get("cleanup.policy").is_some_and(|policy| !policy.contains("compact")) {
+                configs.clear();
             }
-            None => Ok(()),
+            configs.extend(group.configs.clone());
+            return clients.ensure_topic(topic, group.partitions, group.replication_factor, &configs).await;
         }
+        if is_keyed && self.is_enabled {
+            let mut admin = clients.producers_admin();
+            admin.reach(|_| ()).await?;
+            match Clients::ensure_topic_with(admin, topic, -1, -1, &configs).await {
+                // The broker may still create it, and a sink stops if it misses the topic's beginning.
+                Err(error) if matches!(error.downcast_ref(), Some(AdminError::Api(_))) => tracing::warn!("{error:#}"),
+                outcome => outcome?,
+            }
+        }
+        Ok(())
     }
 }
 

@@ -7,11 +7,12 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use tokio::time::Instant;
 use vltava_client::consumer::IsolationLevel;
-use vltava_client::{ConsumeError, Consumer, ConsumerConfig, GroupProtocol, Start, TopicPartition, admin};
+use vltava_client::{ConsumeError, Consumer, ConsumerConfig, GroupProtocol, Start, TopicPartition};
 use vltava_connect_api::format::{Format, FormatCheck};
 use vltava_types::{ErrorCode, Offset};
 
 use super::clients::Clients;
+use super::destinations;
 use crate::transform::routing::Routes;
 
 const POLL_TIMEOUT: Duration = Duration::from_millis(100);
@@ -68,21 +69,10 @@ async fn find(clients: &Clients, topics: Vec<String>) -> anyhow::Result<Option<F
 
 /// With their end offsets.
 async fn filled_partitions(clients: &Clients, topics: &[String]) -> anyhow::Result<BTreeMap<TopicPartition, Offset>> {
-    if topics.is_empty() {
-        return Ok(BTreeMap::new());
-    }
-    let mut client = clients.producers_admin();
-    let mut wanted = BTreeMap::new();
-    for topic in client.topics(Some(topics)).await? {
-        let Some(name) = &topic.name else { continue };
-        wanted.extend(topic.partitions.iter().map(|it| ((name.to_string(), it.partition_index), admin::LATEST)));
-    }
     let mut ends = BTreeMap::new();
-    for ((topic, index), end) in client.list_offsets(&wanted).await? {
-        let end = end.with_context(|| format!("cannot find the end of {topic}-{index}"))?;
-        if end > 0 {
-            ends.insert(TopicPartition::new(topic.as_str(), index), Offset(end));
-        }
+    for (topic, cut) in destinations::ends(clients, topics.to_vec()).await? {
+        let filled = (0..).zip(cut.offsets).filter(|(_, end)| *end > 0);
+        ends.extend(filled.map(|(index, end)| (TopicPartition::new(topic.as_str(), index), Offset(end))));
     }
     Ok(ends)
 }

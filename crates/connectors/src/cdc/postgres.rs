@@ -24,4 +24,5 @@ mod snapshot;
 pub(crate) mod start;
 mod stream;
 mod survey;
+mod sweep;
 mod withholding;

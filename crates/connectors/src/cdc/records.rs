@@ -1,5 +1,6 @@
 //! Turns rows into Debezium's records. The snapshot, the stream and backfills all go through one `table`.
 
+mod absent_row;
 pub(crate) mod definition;
 mod envelope;
 pub(crate) mod events;

@@ -63,7 +63,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     Setting::optional("snapshot.include.collection.list", List, "Patterns of the tables that the snapshot reads."),
     Setting::optional("snapshot.select.statement.overrides", List, "The tables that have their own snapshot query."),
     Setting::optional("snapshot.select.statement.overrides.*", String, "The snapshot query of schema.table."),
-    Setting::with_default("skipped.operations", List, "t", "The operations to leave out: c, u, d, t, or none."),
+    Setting::optional("skipped.operations", List, "The operations to leave out: c, u, d, t, or none."),
     Setting::with_default("tombstones.on.delete", Boolean, "true", "Whether a tombstone follows each delete."),
     Setting::with_default(
         "skip.messages.without.change",
@@ -142,7 +142,6 @@ pub(super) const SETTINGS: &[Setting] = &[
     Setting::optional("signal.data.collection", String, "The table of signals, as schema.table."),
     Setting::with_default("signal.enabled.channels", List, "source", "Only source, the table of signals, is read."),
     Setting::with_default("incremental.snapshot.chunk.size", Long, "1024", "The rows that one query reads."),
-    Setting::with_default("vltava.suspected.gaps.enable", Boolean, "false", "Whether a suspected loss is a gap too."),
     Setting::unsupported("database.sslpassword", "", "decrypt the key with openssl pkcs8"),
     Setting::unsupported("database.sslfactory", "", NO_PLUGINS),
     Setting::unsupported("database.initial.statements", "", "use ALTER ROLE ... SET"),

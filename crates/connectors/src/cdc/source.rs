@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use anyhow::Context as _;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
@@ -9,6 +10,7 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use vltava_connect_api::format::FormatCheck;
+use vltava_connect_api::sweep::Destinations;
 use vltava_connect_api::{Config, ConfigError, KeyCheck, Offsets, Setting, Source, SourceBatch};
 use vltava_connect_converters::{self as converter, Converter};
 
@@ -35,6 +37,7 @@ pub struct ChangeSource {
     is_exactly_once: bool,
     key_checks: KeyChecks,
     format_check: Option<FormatCheck>,
+    destinations: Option<Arc<dyn Destinations>>,
     prefix: String,
     state: State,
     requests: Requests,
@@ -84,6 +87,7 @@ impl Source for ChangeSource {
             is_exactly_once: false,
             key_checks: KeyChecks::default(),
             format_check: None,
+            destinations: None,
             prefix,
             state,
             requests,
@@ -104,6 +108,10 @@ impl Source for ChangeSource {
 
     fn attach_format_check(&mut self, check: FormatCheck) {
         self.format_check = Some(check);
+    }
+
+    fn attach_destinations(&mut self, destinations: Arc<dyn Destinations>) {
+        self.destinations = Some(destinations);
     }
 
     fn retained_wal(&self) -> Option<BoxStream<'static, Option<u64>>> {
@@ -198,12 +206,13 @@ impl ChangeSource {
         let header_converter = Converter::new(converter::HEADER, &self.config, &self.worker)?;
         let check = self.format_check.clone();
         let ((waits, wait), signals) = (watch::channel(None), self.requests.signals.clone());
+        let destinations = self.destinations.clone().context("the source is not attached to a worker")?;
         let outcome = async move {
             options.modes.format = start::choose_format(&database, &options, stored.as_ref(), check.as_ref()).await?;
             let options = Arc::new(options);
             let events = Events::new(Arc::clone(&options), header_converter)?;
             let mut batch = SourceBatch::default();
-            let request = start::Request { options, database, events, signals, waits };
+            let request = start::Request { options, database, events, destinations, signals, waits };
             Ok((request.start(stored, &mut batch).await?, batch))
         };
         Ok(Starting { outcome: outcome.boxed(), wait, shown: None })

@@ -4,6 +4,7 @@
 //! that it began with. So each transaction describes its tables again, after its writes have locked them, and starts
 //! over if one has changed. A rejection, too, counts only if the description was current.
 
+mod copies;
 pub(super) mod debezium_sink;
 pub(super) mod definition;
 pub(super) mod destination;
@@ -11,6 +12,7 @@ pub(super) mod evolution;
 pub(super) mod flavor;
 pub(super) mod losses;
 pub(super) mod moved_rows;
+mod offsets;
 pub(super) mod parameters;
 pub(super) mod placeholder;
 pub(super) mod selection;
@@ -28,6 +30,7 @@ use anyhow::{Context as _, anyhow};
 use futures::future::{MaybeDone, maybe_done, try_join_all};
 use tokio_postgres::error::SqlState;
 use vltava_connect_api::change_event::{self, NEW_KEY, OLD_KEY};
+use vltava_connect_api::table_sink::{DELETE_SETTING, MissingValue, StoredOffset, TRUNCATE_SETTING, TableSink};
 use vltava_connect_api::{Config, ConfigError, Kind, Record, Setting, Sink, SinkError};
 use vltava_connect_converters::json::field_types;
 
@@ -69,9 +72,14 @@ pub struct PostgresSink {
     /// How many records followed the one that the last put rejected. The worker puts these next.
     remaining: usize,
     losses: Losses,
+    /// One for each record of the next put, or none.
+    offsets: Vec<StoredOffset>,
 }
 
 struct Options {
+    connector: String,
+    /// Of the database.
+    address: String,
     planner: Planner,
     rules: Rules,
     creates_tables: bool,
@@ -102,6 +110,27 @@ struct Session {
     field_types: field_types::Reader,
     gaps: Vec<String>,
     moved_rows: MovedRows,
+    stores_offsets: bool,
+    /// See [`TableSink::classify_tables`].
+    copies: HashMap<Arc<str>, bool>,
+}
+
+/// What a transaction does with its records.
+#[derive(Clone, Copy)]
+enum Purpose<'a> {
+    /// With the offset after each record, if those are stored.
+    Put(&'a [StoredOffset]),
+    /// Deletes the rows that they have written.
+    Erase,
+}
+
+/// What it means if a statement finds no row.
+#[derive(Clone, Copy)]
+enum Miss {
+    Nothing,
+    Update,
+    /// The record has a placeholder, so it cannot add the row.
+    Value,
 }
 
 struct Write {
@@ -111,8 +140,7 @@ struct Write {
     parameters: Vec<Parameter>,
     /// The generated columns, for each of which the statement returns whether it has the record's value.
     checked_columns: Vec<String>,
-    /// What it means if the statement finds no row.
-    if_missed: Option<Loss>,
+    if_missed: Miss,
     /// The times that the server converts by `db.timezone`, with their columns.
     converted_times: Vec<(String, Moment)>,
     /// For an upsert by other columns than the primary key: what to do if no unique index has them either.
@@ -141,7 +169,7 @@ struct Draft {
     sql: String,
     parameters: Vec<Parameter>,
     checked_columns: Vec<String>,
-    if_missed: Option<Loss>,
+    if_missed: Miss,
 }
 
 /// The result of a transaction. After a change to a table it has done nothing, and the same records are tried again.
@@ -155,10 +183,12 @@ struct Done {
 impl PostgresSink {
     pub(super) fn with_flavor(config: &Config, flavor: &'static Flavor) -> Result<Self, ConfigError> {
         let batch_size = config.number("batch.size", 1)?;
+        let database = Database::new(config)?.for_writing();
         Ok(Self {
-            database: Database::new(config)?.for_writing(),
             predecessor: Predecessor::new(config)?,
             options: Options {
+                connector: config.get("name").unwrap_or_default().to_owned(),
+                address: database.address(),
                 planner: Planner::new(config, flavor)?,
                 rules: Rules::new(config)?,
                 creates_tables: config.flag("auto.create")?,
@@ -166,12 +196,50 @@ impl PostgresSink {
                 hides_messages: config.flag(HIDE_MESSAGES.name)?,
                 moved_rows_retention: config.millis(moved_rows::RETENTION.name, 0)?,
             },
+            database,
             session: None,
             max_batch_size: batch_size,
             batch_size,
             remaining: 0,
             losses: Losses::default(),
+            offsets: Vec::new(),
         })
+    }
+
+    async fn write_all(&mut self, records: &[Record], purpose: Purpose<'_>) -> Result<(), SinkError> {
+        let session = self.session.as_mut().context("the sink has not started")?;
+        if std::mem::take(&mut self.remaining) != records.len() {
+            session.verified.clear();
+        }
+        session.moved_rows.expire(&session.connection).await;
+        let mut written = 0;
+        while written < records.len() {
+            let batch = &records[written..][..self.batch_size.min(records.len() - written)];
+            let purpose = match purpose {
+                Purpose::Put(offsets) => Purpose::Put(offsets.get(written..).unwrap_or_default()),
+                Purpose::Erase => Purpose::Erase,
+            };
+            match session.write(&self.options, batch, purpose).await {
+                Ok(Done { count, losses }) => {
+                    for (index, loss) in losses {
+                        self.losses.add(loss, &batch[index]);
+                    }
+                    if self.options.planner.removals.truncates == Some(true) {
+                        batch[..count].iter().for_each(|record| self.losses.check_truncation(record));
+                    }
+                    written += count;
+                    self.batch_size = self.max_batch_size.min(self.batch_size.saturating_mul(2));
+                }
+                Err(SinkError::Rejected { index: 0, cause }) => {
+                    (self.batch_size, self.remaining) = (1, records.len() - written - 1);
+                    return Err(SinkError::Rejected { index: written, cause });
+                }
+                // The records before it were rolled back with it.
+                Err(SinkError::Rejected { index, .. }) => self.batch_size = index,
+                Err(failed) => return Err(failed),
+            }
+        }
+        Ok(())
     }
 }
 
@@ -191,7 +259,7 @@ impl Sink for PostgresSink {
         Setting::optional("pk.fields", Kind::List, "The columns of the primary key."),
         Setting::optional("fields.whitelist", Kind::List, "The fields of the value to write. By default, all."),
         Setting::optional("string.output.value.column.name", Kind::String, "The column for values that are strings."),
-        Setting::with_default("delete.enabled", Kind::Boolean, "false", "Whether a null value deletes its key's row."),
+        statement::DELETE,
         statement::TRUNCATE,
         statement::UNWRAP,
         placeholder::SETTING,
@@ -252,56 +320,35 @@ impl Sink for PostgresSink {
             field_types: field_types::Reader::default(),
             gaps,
             moved_rows: MovedRows::new(self.options.moved_rows_retention),
+            stores_offsets: false,
+            copies: HashMap::new(),
         });
         Ok(())
     }
 
     async fn put(&mut self, records: &[Record]) -> Result<(), SinkError> {
-        let session = self.session.as_mut().context("the sink has not started")?;
-        if std::mem::take(&mut self.remaining) != records.len() {
-            session.verified.clear();
-        }
-        session.moved_rows.expire(&session.connection).await;
-        let mut written = 0;
-        while written < records.len() {
-            let batch = &records[written..][..self.batch_size.min(records.len() - written)];
-            match session.write(&self.options, batch).await {
-                Ok(Done { count, losses }) => {
-                    for (index, loss) in losses {
-                        self.losses.add(loss, &batch[index]);
-                    }
-                    if self.options.planner.truncates {
-                        batch[..count].iter().for_each(|record| self.losses.check_truncation(record));
-                    }
-                    written += count;
-                    self.batch_size = self.max_batch_size.min(self.batch_size.saturating_mul(2));
-                }
-                Err(SinkError::Rejected { index: 0, cause }) => {
-                    (self.batch_size, self.remaining) = (1, records.len() - written - 1);
-                    return Err(SinkError::Rejected { index: written, cause });
-                }
-                // The records before it were rolled back with it.
-                Err(SinkError::Rejected { index, .. }) => self.batch_size = index,
-                Err(failed) => return Err(failed),
-            }
-        }
-        Ok(())
+        let offsets = std::mem::take(&mut self.offsets);
+        self.write_all(records, Purpose::Put(&offsets)).await
     }
 
     fn take_gaps(&mut self) -> Vec<String> {
         let others = self.session.iter_mut().flat_map(|session| session.gaps.drain(..));
         self.losses.take().chain(others).collect()
     }
+
+    fn as_table_sink(&mut self) -> Option<&mut dyn TableSink> {
+        Some(self)
+    }
 }
 
 impl Session {
     /// Writes some of the first records in one transaction.
-    async fn write(&mut self, options: &Options, records: &[Record]) -> Result<Done, SinkError> {
+    async fn write(&mut self, options: &Options, records: &[Record], purpose: Purpose<'_>) -> Result<Done, SinkError> {
         self.used.clear();
         if self.tables.len() >= MAX_DESCRIBED_TABLES {
             self.forget();
         }
-        let error = match self.try_write(options, records).await {
+        let error = match self.try_write(options, records, purpose).await {
             Ok(done) => return Ok(done),
             Err(error @ SinkError::Rejected { .. }) if self.used.keys().all(|topic| self.verified.contains(topic)) => {
                 return Err(error);
@@ -322,11 +369,16 @@ impl Session {
         }
     }
 
-    async fn try_write(&mut self, options: &Options, records: &[Record]) -> Result<Done, SinkError> {
+    async fn try_write(
+        &mut self,
+        options: &Options,
+        records: &[Record],
+        purpose: Purpose<'_>,
+    ) -> Result<Done, SinkError> {
         let (mut writes, mut count, mut bytes) = (Vec::with_capacity(records.len()), 0, 0);
         let mut losses = Vec::new();
         while count < records.len() && bytes < MAX_TRANSACTION_BYTES {
-            match self.step(options, records, count).await {
+            match self.step(options, records, count, purpose).await {
                 Ok(Step::Write(more, loss)) => {
                     bytes += more.iter().flat_map(|write| &write.parameters).map(Parameter::len).sum::<usize>();
                     writes.extend(more);
@@ -345,7 +397,11 @@ impl Session {
             count += 1;
         }
         self.check_times(&writes).await?;
-        let Some(missed) = self.execute(options, &writes).await? else {
+        let offsets = match purpose {
+            Purpose::Put(offsets) if self.stores_offsets => offsets.get(..count).unwrap_or_default(),
+            Purpose::Put(_) | Purpose::Erase => &[],
+        };
+        let Some(missed) = self.execute(options, &writes, offsets).await? else {
             self.forget();
             return Ok(Done::default());
         };
@@ -441,7 +497,13 @@ impl Session {
         Err(SinkError::Rejected { index, cause })
     }
 
-    async fn step(&mut self, options: &Options, records: &[Record], index: usize) -> Result<Step, SinkError> {
+    async fn step(
+        &mut self,
+        options: &Options,
+        records: &[Record],
+        index: usize,
+        purpose: Purpose<'_>,
+    ) -> Result<Step, SinkError> {
         let (record, planner) = (&records[index], &options.planner);
         let rejected = |cause| SinkError::Rejected { index, cause };
         let Some(route) = planner.route(record).map_err(rejected)? else { return Ok(Step::Write(Vec::new(), None)) };
@@ -451,7 +513,14 @@ impl Session {
         let has_column = |name: &str| destination.is_some_and(|it| it.columns.contains_key(name));
         let mut plan = planner.plan(record, &table, has_column).map_err(rejected)?;
         if plan.is_skipped {
-            return Ok(Step::Write(Vec::new(), (plan.action == Action::Truncate).then_some(Loss::SkippedTruncation)));
+            let is_loss = plan.action == Action::Truncate && planner.removals.truncates.is_none();
+            return Ok(Step::Write(Vec::new(), is_loss.then_some(Loss::SkippedTruncation)));
+        }
+        if matches!(purpose, Purpose::Erase) {
+            plan.erase();
+        }
+        if plan.action == Action::Delete && destination.is_some() {
+            self.check_removal(options, &table, purpose).map_err(rejected)?;
         }
         untyped::restore(&mut plan, &types, destination, &options.rules).map_err(rejected)?;
         let Some(destination @ Destination { columns, .. }) = destination else {
@@ -506,7 +575,7 @@ impl Session {
                     sql,
                     parameters,
                     checked_columns: Vec::new(),
-                    if_missed: None,
+                    if_missed: Miss::Nothing,
                 }));
             }
         } else if plan.cells.iter().any(|cell| cell.is_unchanged) && change_event::has_header(record, OLD_KEY) {
@@ -526,7 +595,7 @@ impl Session {
             }
         }
         let key_advice = key_advice(&plan, columns);
-        drafts.extend(draft(plan, parameters, columns));
+        drafts.extend(draft(plan, parameters));
 
         let mut writes = Vec::with_capacity(drafts.len());
         for Draft { sql, parameters, checked_columns, if_missed } in drafts {
@@ -544,6 +613,21 @@ impl Session {
             });
         }
         Ok(Step::Write(writes, loss))
+    }
+
+    /// A table that is no copy may be an archive, so it loses a row only if the user has chosen that.
+    fn check_removal(&self, options: &Options, table: &str, purpose: Purpose<'_>) -> anyhow::Result<()> {
+        let removals = options.planner.removals;
+        let unchosen = match purpose {
+            _ if self.copies.get(table) == Some(&true) => return Ok(()),
+            Purpose::Erase if removals.truncates.is_none() => TRUNCATE_SETTING,
+            Purpose::Put(_) if removals.deletes.is_none() => DELETE_SETTING,
+            Purpose::Erase | Purpose::Put(_) => return Ok(()),
+        };
+        anyhow::bail!(
+            "the source no longer has a row of table {table}, which may be an archive, because the table had rows or \
+             the sink had offsets before; set {unchosen}=true to remove such rows, or {unchosen}=false to keep them"
+        )
     }
 
     /// Names the table of a topic or another route, and describes it if it is not known.
@@ -603,8 +687,13 @@ impl Session {
     }
 
     /// Commits the writes and returns the losses of those that found no row, or rolls back because a table has changed.
-    async fn execute(&self, options: &Options, writes: &[Write]) -> Result<Option<Vec<(usize, Loss)>>, SinkError> {
-        let outcome = self.execute_uncommitted(options, writes).await;
+    async fn execute(
+        &self,
+        options: &Options,
+        writes: &[Write],
+        offsets: &[StoredOffset],
+    ) -> Result<Option<Vec<(usize, Loss)>>, SinkError> {
+        let outcome = self.execute_uncommitted(options, writes, offsets).await;
         let client = &self.connection.client;
         match outcome {
             Ok(Some(_)) => client.batch_execute("COMMIT").await.context("cannot commit a transaction")?,
@@ -618,6 +707,7 @@ impl Session {
         &self,
         options: &Options,
         writes: &[Write],
+        offsets: &[StoredOffset],
     ) -> Result<Option<Vec<(usize, Loss)>>, SinkError> {
         let connection = &self.connection;
         // Without a transaction, each of the pipelined writes would commit.
@@ -628,14 +718,21 @@ impl Session {
         for write in writes {
             executions.push(send(write.execute(connection, options)).await);
         }
+        let stored = send(async {
+            if offsets.is_empty() { Ok(()) } else { offsets::store(connection, &options.connector, offsets).await }
+        })
+        .await;
         let is_current = send(self.is_current()).await;
         receive(constraints).await.context("cannot begin a transaction")?;
         let mut missed = Vec::new();
         for (write, execution) in writes.iter().zip(executions) {
-            if receive(execution).await? == 0 {
-                missed.extend(write.if_missed.map(|loss| (write.index, loss)));
+            match (receive(execution).await?, write.if_missed) {
+                (0, Miss::Update) => missed.push((write.index, Loss::MissedUpdate)),
+                (0, Miss::Value) => return Err(SinkError::Rejected { index: write.index, cause: MissingValue.into() }),
+                _ => {}
             }
         }
+        receive(stored).await.context("cannot store the offsets")?;
         if !receive(is_current).await? {
             return Ok(None);
         }
@@ -689,7 +786,7 @@ impl Write {
 }
 
 impl Draft {
-    fn new(plan: &Plan<'_>, action: Action, parameters: Vec<Parameter>, if_missed: Option<Loss>) -> Self {
+    fn new(plan: &Plan<'_>, action: Action, parameters: Vec<Parameter>, if_missed: Miss) -> Self {
         let checked_columns = plan.checked(action).map(|(_, cell)| cell.column.clone()).collect();
         Self { sql: plan.sql(action, |index| parameters[index].needs_zone), parameters, checked_columns, if_missed }
     }
@@ -796,25 +893,19 @@ fn key_advice(plan: &Plan<'_>, columns: &HashMap<String, Column>) -> Option<Stri
 }
 
 /// The statements of a plan, without the columns that keep their values.
-fn draft(mut plan: Plan<'_>, parameters: Vec<Parameter>, columns: &HashMap<String, Column>) -> Vec<Draft> {
-    let if_missed = (plan.action == Action::Update).then_some(Loss::MissedUpdate);
+fn draft(mut plan: Plan<'_>, parameters: Vec<Parameter>) -> Vec<Draft> {
+    let if_missed = if plan.action == Action::Update { Miss::Update } else { Miss::Nothing };
     if !plan.cells.iter().any(|cell| cell.is_unchanged) {
         // An upsert that changes nothing returns no row to check.
         let is_unchecked = plan.action == Action::Upsert && !plan.assigns() && plan.checked(Action::Update).count() > 0;
-        let check = is_unchecked.then(|| Draft::new(&plan, Action::Update, parameters.clone(), None));
+        let check = is_unchecked.then(|| Draft::new(&plan, Action::Update, parameters.clone(), Miss::Nothing));
         return check.into_iter().chain([Draft::new(&plan, plan.action, parameters, if_missed)]).collect();
     }
-    // An upsert checks `NOT NULL` even if the row exists. Without the row, an insert keeps the other values if it can.
-    let may_insert = plan.action == Action::Upsert
-        && plan.cells.iter().all(|cell| !cell.is_unchanged || !columns[&cell.column].is_required);
     let written = std::mem::take(&mut plan.cells).into_iter().zip(parameters).filter(|(cell, _)| !cell.is_unchanged);
     let parameters: Vec<Parameter>;
     (plan.cells, parameters) = written.unzip();
-    let insert = may_insert.then(|| Draft::new(&plan, Action::InsertIfAbsent, parameters.clone(), None));
-    [Draft::new(&plan, Action::Update, parameters, if_missed.or(Some(Loss::MissingValue)))]
-        .into_iter()
-        .chain(insert)
-        .collect()
+    let if_missed = if plan.action == Action::Update { Miss::Update } else { Miss::Value };
+    vec![Draft::new(&plan, Action::Update, parameters, if_missed)]
 }
 
 /// The first poll of a request sends it, so the server receives requests in the order of these calls.

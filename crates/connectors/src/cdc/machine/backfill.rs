@@ -8,6 +8,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
+use vltava_connect_api::sweep::Cut;
 
 use super::cursor::Bound;
 use super::position::Lsn;
@@ -36,6 +37,17 @@ pub(crate) struct Backfill {
     /// The last row that was read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) last: Option<Bound>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) sweep: Option<Sweep>,
+}
+
+/// Ends a backfill with a marker, at which a target removes the rows that have had no record since `start`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Sweep {
+    /// Follows every record from before the backfill, and precedes its first chunk.
+    pub(crate) start: Option<Cut>,
+    /// Whether rows are known to be gone, so that it is a gap if no marker follows.
+    pub(crate) is_required: bool,
 }
 
 /// Runs the first backfill. None of this is stored: after a restart it begins again, and continues after the last row.

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::backfill::{Backfill, Task};
+use vltava_connect_api::sweep::Cut;
+
+use super::backfill::{Backfill, Sweep, Task};
 use super::cursor::{Bound, Cursor, Key};
 use super::ledger::{Ledger, Notice, PendingSurvey};
 use super::offset::{Offset, SENDING};
@@ -62,6 +64,8 @@ struct Reported {
     gaps: Option<u64>,
     time_ms: i64,
     needs_commit: bool,
+    /// Whether the topics have every record so far.
+    is_committed: bool,
 }
 
 /// What the connector found when it opened the database as its [`Plan`] said.
@@ -99,6 +103,12 @@ pub(crate) enum Step {
     ListWriters(u32),
     /// Reads the next rows once the transactions are visible: [`Machine::on_chunk`].
     ReadChunk(Backfill, Vec<u32>),
+    /// Nothing but the commit that [`Machine::checkpoint`] asks for.
+    Commit,
+    /// Looks up the end of a table's topic: [`Machine::on_cut`].
+    Cut(u32),
+    /// Writes the marker that ends a table's backfill: [`Machine::on_sweep`].
+    Sweep(u32, Cut),
     Idle,
 }
 
@@ -154,9 +164,16 @@ impl Machine {
             None => Phase::Finished,
         };
         // Before the first record, so that a restart knows from where the records' changes must be replayed.
-        let reported =
-            Reported { progress: offset.progress, revision: 0, gaps: None, time_ms: now_ms, needs_commit: true };
-        let mut ledger = Ledger::new(offset, seen_end, policy.reports_suspected_gaps, now_ms);
+        let reported = Reported {
+            progress: offset.progress,
+            revision: 0,
+            gaps: None,
+            time_ms: now_ms,
+            needs_commit: true,
+            is_committed: false,
+        };
+        let removes_rows = policy.removes_rows.or(offset.began_empty.then_some(true));
+        let mut ledger = Ledger::new(offset, seen_end, removes_rows, now_ms);
         gap.into_iter().for_each(|gap| ledger.report_gap(&gap, BTreeSet::new(), false));
         if let Some(survey) = &opened.survey {
             ledger.on_start(survey, if continues { &opened.added } else { &[] });
@@ -194,6 +211,11 @@ impl Machine {
     /// such a change is a batch's last.
     pub(crate) const fn revision(&self) -> u64 {
         self.ledger.revision
+    }
+
+    /// Whether deletes and truncations are both published. `None` if the user must choose at the first truncation.
+    pub(crate) const fn removes_rows(&self) -> Option<bool> {
+        self.ledger.removes_rows
     }
 
     pub(crate) fn take_notices(&mut self) -> Vec<Notice> {
@@ -239,6 +261,16 @@ impl Machine {
         }
         match (self.backfill_task(), self.ledger.offset.backfills.queue.front()) {
             (Some(Task::ListWriters), Some(backfill)) => Step::ListWriters(backfill.table),
+            (Some(Task::ReadChunk), Some(Backfill { table, sweep: Some(Sweep { start: None, .. }), .. })) => {
+                if self.reported.is_committed {
+                    return Step::Cut(*table);
+                }
+                self.reported.needs_commit = true;
+                Step::Commit
+            }
+            (Some(Task::Finish), Some(Backfill { table, sweep: Some(Sweep { start: Some(start), .. }), .. })) => {
+                Step::Sweep(*table, start.clone())
+            }
             (Some(Task::ReadChunk), Some(backfill)) => Step::ReadChunk(backfill.clone(), self.ledger.reader.streamed()),
             (Some(Task::Finish), _) => {
                 self.ledger.end_backfill(None);
@@ -251,6 +283,7 @@ impl Machine {
 
     /// Whether to report the offset with a batch, after each step.
     pub(crate) fn checkpoint(&mut self, has_records: bool) -> Option<Checkpoint> {
+        self.reported.is_committed &= !has_records;
         let (offset, reported) = (&self.ledger.offset, &self.reported);
         let is_covered = !matches!(self.phase, Phase::Snapshot { is_covered: false }) && self.rereads.first().is_none();
         let has_advanced = reported.progress != offset.progress;
@@ -270,7 +303,8 @@ impl Machine {
             false => return None,
         };
         let (progress, revision, time_ms) = (offset.progress, self.ledger.revision, self.ledger.now_ms);
-        self.reported = Reported { progress, revision, gaps, time_ms, needs_commit: false };
+        let is_committed = reported.is_committed || checkpoint == Checkpoint::Commit;
+        self.reported = Reported { progress, revision, gaps, time_ms, needs_commit: false, is_committed };
         Some(checkpoint)
     }
 
@@ -528,6 +562,21 @@ impl Machine {
             }
             Chunk::Unreadable(cause) => ledger.end_backfill(Some(cause)),
         }
+    }
+
+    pub(crate) fn on_cut(&mut self, start: Cut) {
+        let backfill = self.ledger.offset.backfills.queue.front_mut().expect("a backfill is running");
+        backfill.sweep.as_mut().expect("it sweeps").start = Some(start);
+        self.ledger.revision += 1;
+    }
+
+    pub(crate) fn on_sweep(&mut self, has_marker: bool) {
+        if !has_marker {
+            let backfill = self.ledger.offset.backfills.queue[0].clone();
+            self.ledger.abandon_sweep(&backfill, "no marker can have a key of its type");
+        }
+        self.ledger.end_backfill(None);
+        self.reported.needs_commit = true;
     }
 
     /// `end` is `None` if the keys cannot be read, which is a gap.

@@ -1,6 +1,6 @@
 //! Seeded histories of changes, migrations, edits of the settings, restores, failovers and kills. Each must end with
-//! equal tables, a gap or a warning that names the table, or a refusal that no retry clears. One without losses must
-//! have no gap, and read a table again only for a cause.
+//! equal tables, a gap that names the table, or a refusal that no retry clears. One without losses must have no gap, and
+//! read a table again only once for each cause. A connector that may not remove rows may end with a warning instead.
 
 mod connector;
 mod database;
@@ -54,8 +54,7 @@ enum Ending {
 
 #[test]
 fn histories_end_with_equal_tables_or_a_named_gap() {
-    let (mut strict, mut usual): (Vec<_>, Vec<_>) =
-        (0..SEEDS).map(History::new).partition(|it| it.connector.policy.reports_suspected_gaps);
+    let (mut usual, mut keeping): (Vec<_>, Vec<_>) = (0..SEEDS).map(History::new).partition(History::removes_rows);
     let endings: Vec<_> = usual.iter_mut().map(History::run).collect();
     let share = |ending| endings.iter().filter(|it| **it == ending).count() as f64 / endings.len() as f64;
     let [equal, gap, refusal] = [Ending::Equal, Ending::Gap, Ending::Refusal].map(share);
@@ -63,10 +62,10 @@ fn histories_end_with_equal_tables_or_a_named_gap() {
     for it in usual.iter().filter(|it| !it.allows_losses) {
         assert_eq!(it.needless(), (0, 0), "{:?} after {:?}", it.connector.gaps, it.trace);
     }
-    // The setting that reports suspected gaps has both costs.
-    strict.iter_mut().for_each(|it| _ = it.run());
-    let mut needless = strict.iter().filter(|it| !it.allows_losses).map(History::needless);
-    assert!(needless.any(|(gaps, rereads)| gaps > 0 && rereads > 0));
+    for it in &mut keeping {
+        it.run();
+        assert!(it.allows_losses || it.needless() == (0, 0), "{:?} after {:?}", it.connector.gaps, it.trace);
+    }
 }
 
 #[test]
@@ -88,7 +87,7 @@ impl History {
             is_exactly_once: seed.is_multiple_of(2),
             reports_transactions: false,
             merges_topics: false,
-            reports_suspected_gaps: seed % 11 < 5,
+            removes_rows: (seed % 11 >= 3).then_some(true),
         };
         let mut history = Self {
             random: seed,
@@ -110,6 +109,10 @@ impl History {
         }
         history.poll(1);
         history
+    }
+
+    fn removes_rows(&self) -> bool {
+        self.connector.policy.removes_rows == Some(true)
     }
 
     fn run(&mut self) -> Ending {
@@ -153,6 +156,7 @@ impl History {
                 offset.progress.end == self.database.end
                     && offset.cursor.is_none()
                     && offset.signals.is_empty()
+                    && offset.doubt.is_none()
                     && offset.backfills.queue.is_empty()
             });
             if !is_idle {
@@ -171,7 +175,7 @@ impl History {
         self.database.invisible = None;
         // Every migration takes room in the log, as do other databases.
         self.database.end.0 += 1;
-        let has_cause = self.database.find(name).is_none() || matches!(kind, 62 | 63 | 65 | 66 | 70..75);
+        let has_cause = self.database.find(name).is_none() || matches!(kind, 58..68 | 70..75);
         let is_captured = self.connector.captured.contains(name);
         self.causes.extend((if is_captured { has_cause } else { matches!(kind, 75..79) }).then_some(name));
         let Some(table) = self.database.find(name) else {
@@ -319,6 +323,7 @@ impl History {
             self.connector.run = None;
         }
         self.stop();
+        self.causes.extend(NAMES);
         self.now_ms += 1;
         self.database.start_us = self.now_ms * 1000;
     }
@@ -360,7 +365,11 @@ impl History {
 
     /// How many gaps and complete rereads have no cause, in a history without losses.
     fn needless(&self) -> (usize, usize) {
-        let gaps = self.connector.gaps.iter().filter(|gap| !gap.contains(UNVERIFIED) || self.database.start_us == 0);
+        let gaps = self
+            .connector
+            .gaps
+            .iter()
+            .filter(|gap| !gap.contains(UNVERIFIED) || self.database.start_us == 0 || self.removes_rows());
         let count = |names: &[&str], name| names.iter().filter(|it| **it == name).count();
         let rereads = NAMES.map(|name| count(&self.connector.rereads, name).saturating_sub(count(&self.causes, name)));
         (gaps.count(), rereads.iter().sum())
@@ -388,13 +397,7 @@ impl History {
         }
         let mut warnings = self.connector.warnings.clone();
         warnings.retain(|warning| self.allows_losses && warning.contains("targets missed"));
-        // A wider key can hide another rewrite, of which its warning speaks.
-        let is_converted = |name: &str| [62, 63].iter().any(|kind| trace.contains(&format!("{kind} {name}")));
-        let may_hide =
-            |it: &&String| it.contains("USING") && NAMES.iter().any(|name| it.contains(name) && is_converted(name));
-        if !self.connector.policy.reports_suspected_gaps {
-            warnings.extend(self.connector.warnings.iter().filter(may_hide).cloned());
-        }
+        assert!(warnings.is_empty() || !self.removes_rows(), "{warnings:?} after {trace:?}");
         for name in captured.iter().filter(|name| !warnings.iter().any(|warning| warning.contains(**name))) {
             let rows = database.find(name).into_iter().flat_map(|table| &database.tables[&table].rows);
             let mut target = targets.get(name).cloned().unwrap_or_default();

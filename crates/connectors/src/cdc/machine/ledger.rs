@@ -1,11 +1,11 @@
 //! Keeps the offset's state for each table: turns surveys and signals into backfills and gaps.
 //!
-//! Invariant: every difference between a table's stored state and the catalog becomes a backfill or a recorded gap, or
-//! a warning if routine maintenance explains it.
+//! Invariant: every difference between a table's stored state and the catalog becomes a backfill or a recorded gap. It
+//! is only a warning if routine maintenance explains it, and the table or the settings allow no sweep.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::backfill::{Backfill, Reader};
+use super::backfill::{Backfill, Reader, Sweep};
 use super::offset::{Offset, SharedTables};
 use super::position::Lsn;
 use super::sightings::{Sighting, Sightings};
@@ -36,8 +36,8 @@ pub(crate) struct Ledger {
     known_end: Lsn,
     /// Those of the start, or of the last survey that was applied.
     labels: BTreeSet<u32>,
-    /// Whether [`Damage::Suspected`] counts as known.
-    is_strict: bool,
+    /// Only then may a backfill end with a sweep.
+    pub(crate) removes_rows: Option<bool>,
 }
 
 /// For the operator.
@@ -67,9 +67,9 @@ pub(crate) struct PendingSurvey {
 }
 
 impl Ledger {
-    pub(crate) fn new(offset: Offset, known_end: Lsn, is_strict: bool, now_ms: i64) -> Self {
+    pub(crate) fn new(offset: Offset, known_end: Lsn, removes_rows: Option<bool>, now_ms: i64) -> Self {
         let (reader, notices, restricted, labels) = Default::default();
-        Self { offset, reader, notices, revision: 0, now_ms, restricted, known_end, labels, is_strict }
+        Self { offset, reader, notices, revision: 0, now_ms, restricted, known_end, labels, removes_rows }
     }
 
     /// `is_repairable` says that backfills of the `tables` end it.
@@ -143,12 +143,15 @@ impl Ledger {
             && earlier.version != now.version
         {
             let cause = "the publication was altered, and changes that it left out for a time are lost";
-            self.report_gap(&format!("{cause}; if there were any, run {SNAPSHOT_COMMAND}"), BTreeSet::new(), false);
+            self.offset.doubt.get_or_insert(format!("{cause}; if there were any, run {SNAPSHOT_COMMAND}"));
         }
         let streamed: BTreeSet<_> = tables.streamed().map(|(id, _)| id).collect();
         self.set_tables(tables);
         self.cancel(|backfill| !streamed.contains(&backfill.table));
-        self.settle(findings, |id| streamed.contains(&id) && !is_read(id));
+        let needs_rows = |id| streamed.contains(&id) && !is_read(id);
+        let findings = self.with_successors(findings);
+        self.settle(findings, needs_rows);
+        self.settle_doubt(&streamed);
         self.offset.sightings.retain(|sighting| !sightings.contains(sighting));
         self.revision += sightings.len() as u64;
         for signal in self.offset.signals.drain(..signals).collect::<Vec<_>>() {
@@ -189,6 +192,11 @@ impl Ledger {
             self.set_tables(tables);
         }
         self.settle(others, |_| true);
+        // A sweep's cut must not precede a truncation, which a target that replays from there would have to repeat.
+        let running = self.offset.backfills.queue.front().filter(|backfill| truncated.contains(&backfill.table));
+        if let Some(&Backfill { table, sweep: Some(Sweep { start: Some(_), .. }), .. }) = running {
+            self.request(Backfill { table, ..Backfill::default() });
+        }
     }
 
     pub(crate) fn name(&self, id: u32) -> String {
@@ -214,6 +222,61 @@ impl Ledger {
         self.notices.extend(repaired.map(|_| Notice::Repaired));
     }
 
+    /// For a backfill that ends without its marker.
+    pub(crate) fn abandon_sweep(&mut self, backfill: &Backfill, cause: &str) {
+        let name = self.name(backfill.table);
+        let text = format!("targets may keep rows that table {name} no longer has, because {cause}");
+        match backfill.sweep {
+            Some(Sweep { is_required: true, .. }) => self.report_gap(&text, [name].into(), false),
+            Some(_) => self.notices.push(Notice::Warning(text)),
+            None => {}
+        }
+    }
+
+    /// Whether the connector may read a table unasked, and then have targets remove its other rows.
+    fn may_sweep(&self, table: u32) -> bool {
+        let is_streamed = self.offset.tables().is_some_and(|tables| tables.is_streamed(table));
+        is_streamed && self.removes_rows == Some(true) && !self.restricted.contains_key(&table)
+    }
+
+    fn request_sweep(&mut self, table: u32, is_required: bool) {
+        self.request(Backfill { table, sweep: Some(Sweep { start: None, is_required }), ..Backfill::default() });
+    }
+
+    /// Reads all tables again. The doubt is a gap for those that cannot be.
+    fn settle_doubt(&mut self, streamed: &BTreeSet<u32>) {
+        let Some(doubt) = self.offset.doubt.take() else { return };
+        self.revision += 1;
+        let (swept, others): (Vec<u32>, Vec<u32>) = streamed.iter().partition(|table| self.may_sweep(**table));
+        if swept.is_empty() || !others.is_empty() {
+            let names = others.into_iter().map(|table| self.name(table)).collect();
+            self.report_gap(&doubt, names, false);
+        } else {
+            let cause = doubt.split(';').next().unwrap_or_default();
+            self.notices.push(Notice::Progress(format!("{cause}; all tables are read again")));
+        }
+        swept.into_iter().for_each(|table| self.request_sweep(table, true));
+    }
+
+    /// The topic of a dropped or renamed table is repaired by a sweep of the table that now has its name.
+    fn with_successors(&self, findings: Vec<TableDifference>) -> Vec<TableDifference> {
+        let streamed = self.offset.tables().into_iter().flat_map(Tables::streamed);
+        let by_name: BTreeMap<_, _> = streamed.map(|(id, state)| (state.name.as_str(), id)).collect();
+        let mut resolved = Vec::new();
+        for finding in findings {
+            let has_left = matches!(finding.difference, Difference::Dropped | Difference::Renamed);
+            match by_name.get(finding.name.as_str()) {
+                Some(&table) if has_left && table != finding.table && self.may_sweep(table) => {
+                    let name = self.name(finding.table);
+                    resolved.push(TableDifference { table: finding.table, name, difference: Difference::Added });
+                    resolved.push(TableDifference { table, name: finding.name, difference: Difference::Replaced });
+                }
+                _ => resolved.push(finding),
+            }
+        }
+        resolved
+    }
+
     fn set_tables(&mut self, tables: Tables) {
         if self.offset.tables() != Some(&tables) {
             self.offset.tables = Some(SharedTables::new(tables));
@@ -225,16 +288,20 @@ impl Ledger {
     fn settle(&mut self, findings: Vec<TableDifference>, needs_rows: impl Fn(u32) -> bool) {
         let mut groups = BTreeMap::<_, BTreeSet<String>>::new();
         for TableDifference { table, name, difference } in findings {
+            if difference.needs_sweep() && self.may_sweep(table) {
+                let (description, damage) = difference.describe();
+                self.request_sweep(table, matches!(damage, Damage::Known(_)));
+                self.notices.push(Notice::Progress(format!("table {name} {description}{BACKFILL}")));
+                continue;
+            }
             let partition = if let Difference::PartitionAttached(id) = difference { Some(id) } else { None };
             let is_new = difference == Difference::Added || partition.is_some();
             let is_streamed =
                 |(_, it): &(u32, Sighting)| matches!(it, Sighting::Partition { id, .. } if partition == Some(*id));
             let remedy = match self.restricted.get(&table) {
                 _ if !difference.needs_backfill() || !needs_rows(table) => "",
-                _ if matches!(difference, Difference::PossiblyUnlogged | Difference::KeyWidened) && !self.is_strict => {
-                    ""
-                }
                 None => BACKFILL,
+                Some(_) if matches!(difference, Difference::PossiblyUnlogged | Difference::KeyWidened) => "",
                 Some(Readability::Once) if is_new && !self.offset.sightings.iter().any(is_streamed) => BACKFILL,
                 Some(Readability::Excluded) if is_new => UNWANTED,
                 Some(_) => WITHHELD,
@@ -247,7 +314,7 @@ impl Ledger {
                 Difference::KeyBecameText => Some(KeyConversion::NumberToString),
                 _ => None,
             };
-            if let Some(conversion) = conversion.filter(|_| !self.is_strict) {
+            if let Some(conversion) = conversion {
                 self.notices.push(Notice::KeyConverted(name.clone(), conversion));
             }
             // A running backfill may have passed the rows that differ.
@@ -260,12 +327,14 @@ impl Ledger {
             let (damage, is_damaged) = match damage {
                 Damage::None if remedy.is_empty() => continue,
                 Damage::None => (String::new(), false),
-                Damage::Suspected(damage) => (format!(": {damage}"), self.is_strict),
+                Damage::Suspected(damage) => (format!(": {damage}"), false),
                 Damage::Known(damage) => (format!(": {damage}"), true),
             };
             let text = format!("{} {description}{damage}{remedy}", subject(&names));
             if is_damaged || remedy == WITHHELD {
                 self.report_gap(&text, names, is_repairable && !(is_damaged && remedy == WITHHELD));
+            } else if damage.is_empty() && remedy == BACKFILL {
+                self.notices.push(Notice::Progress(text));
             } else {
                 self.notices.push(Notice::Warning(text));
             }
@@ -278,12 +347,20 @@ impl Ledger {
         match signal.action {
             Action::Execute => {
                 for (id, name) in self.select(texts) {
-                    self.request(Backfill { table: id, filter: signal.filter(&name), ..Backfill::default() });
+                    let filter = signal.filter(&name);
+                    let has_keys = self.restricted.get(&id) != Some(&Readability::Once);
+                    let sweeps = filter.is_none() && has_keys && self.removes_rows == Some(true);
+                    let sweep = sweeps.then(Sweep::default);
+                    self.request(Backfill { table: id, filter, sweep, ..Backfill::default() });
                 }
             }
             Action::Stop => {
                 let selected = self.select(texts);
-                self.cancel(|backfill| texts.is_empty() || selected.contains_key(&backfill.table));
+                let is_stopped = |backfill: &Backfill| texts.is_empty() || selected.contains_key(&backfill.table);
+                for backfill in self.offset.backfills.queue.clone().iter().filter(|backfill| is_stopped(backfill)) {
+                    self.abandon_sweep(backfill, "a signal has stopped its incremental snapshot");
+                }
+                self.cancel(is_stopped);
             }
             Action::Pause | Action::Resume => {
                 let backfills = &mut self.offset.backfills;
@@ -309,8 +386,14 @@ impl Ledger {
         selected
     }
 
-    /// Replaces the backfills that the new one includes.
-    fn request(&mut self, new: Backfill) {
+    /// Replaces the backfills that the new one includes, and takes over their sweeps.
+    fn request(&mut self, mut new: Backfill) {
+        if new.is_whole() {
+            let replaced = self.offset.backfills.queue.iter().filter(|other| other.table == new.table);
+            for sweep in replaced.filter_map(|other| other.sweep.as_ref()) {
+                new.sweep.get_or_insert_default().is_required |= sweep.is_required;
+            }
+        }
         let is_paused = self.offset.backfills.is_paused;
         let has_same_rows = |other: &Backfill| (&other.filter, other.partition) == (&new.filter, new.partition);
         self.cancel(|other| other.table == new.table && (new.is_whole() || has_same_rows(other)));

@@ -55,6 +55,10 @@ pub(crate) struct Offset {
     pub(crate) loss: Option<String>,
     /// Absent if Debezium or an earlier release wrote the offset.
     pub(crate) format: Option<Format>,
+    /// Why any table may differ from its topic. The next survey has the tables read again, or else reports this gap.
+    pub(crate) doubt: Option<String>,
+    /// Whether the connector has begun without offsets or records. Then no reader relies on a topic's keeping all rows.
+    pub(crate) began_empty: bool,
 }
 
 /// The tables and their stored form. Most offsets of a run have the same.

@@ -24,8 +24,8 @@ pub(crate) struct Policy {
     pub(crate) reports_transactions: bool,
     /// Whether a transform may send several tables to one topic.
     pub(crate) merges_topics: bool,
-    /// Whether a loss that looks like routine maintenance is a gap, and not only a warning.
-    pub(crate) reports_suspected_gaps: bool,
+    /// Whether deletes and truncations are both published, if the user has chosen.
+    pub(crate) removes_rows: Option<bool>,
 }
 
 pub(crate) struct Server {
@@ -100,7 +100,7 @@ pub(crate) struct Plan {
     pub(crate) seen_end: Lsn,
     /// The offset's `sent_end` after a stop in good order. An earlier run may have sent more than this one.
     pub(crate) sent_end: Lsn,
-    /// A loss that the settings accept, or one that cannot be ruled out.
+    /// A loss that the settings accept.
     pub(crate) gap: Option<String>,
 }
 
@@ -121,13 +121,16 @@ fn choose(stored: Option<Offset>, server: &Server, policy: Policy) -> Result<Dec
         return Ok(Decision::Run(Plan::anew(Offset::default(), policy, policy.is_exactly_once)));
     };
     let mut plan = match (find_loss(&stored, server), server.slot) {
-        (Ok(slot), _) => Plan { gap: check_restart(&mut stored, server, slot), ..Plan::continuing(stored, slot) },
+        (Ok(slot), _) => {
+            stored.doubt = check_restart(&mut stored, server, slot).or(stored.doubt);
+            Plan::continuing(stored, slot)
+        }
         (Err(loss @ Loss::ShortHistory { .. }), _) if !server.is_standby => {
             return Ok(Decision::Record(Offset { loss: Some(loss.to_string()), ..stored }));
         }
         (Err(loss), _) if matches!(policy.snapshot_mode, SnapshotMode::WhenNeeded | SnapshotMode::Always) => {
             let gap = Some(format!("{loss}; a new snapshot follows, which lacks the deletes since then"));
-            let offset = Offset { gaps: stored.gaps, ..Offset::default() };
+            let offset = Offset { gaps: stored.gaps, began_empty: stored.began_empty, ..Offset::default() };
             return Ok(Decision::Run(Plan { gap, ..Plan::anew(offset, policy, false) }));
         }
         (Err(loss @ Loss::SlotAhead { .. }), SlotPosition::At(slot)) if policy.trusts_slot => {
@@ -164,8 +167,8 @@ fn find_loss(stored: &Offset, server: &Server) -> Result<Lsn, Loss> {
     server.slot.check(end)
 }
 
-/// A restore can look like a restart, and the log can be verified only up to the slot or the last delivered commit. It is
-/// a gap if the topics depend on more.
+/// A restore can look like a restart, and the log can be verified only up to the slot or the last delivered commit. All
+/// tables are in doubt if the topics depend on more.
 fn check_restart(stored: &mut Offset, server: &Server, slot: Lsn) -> Option<String> {
     const CAUSE: &str =
         "the database has restarted or failed over, and nothing shows that it has all that was read from it";

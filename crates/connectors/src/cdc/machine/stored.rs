@@ -68,6 +68,8 @@ struct Stored {
     vltava_gaps: Option<String>,
     vltava_loss: Option<String>,
     vltava_format: Option<Format>,
+    vltava_doubt: Option<String>,
+    vltava_began_empty: Option<bool>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -124,6 +126,8 @@ pub(crate) fn decode(value: &Value) -> Result<Offset, OffsetError> {
         gaps: field("vltava_gaps", &stored.vltava_gaps)?,
         format: stored.vltava_format,
         loss: stored.vltava_loss,
+        doubt: stored.vltava_doubt,
+        began_empty: stored.vltava_began_empty == Some(true),
     })
 }
 
@@ -168,6 +172,8 @@ pub(crate) fn encode(offset: &Offset) -> Value {
         vltava_gaps: offset.gaps.as_ref().map(text),
         vltava_loss: offset.loss.clone(),
         vltava_format: offset.format,
+        vltava_doubt: offset.doubt.clone(),
+        vltava_began_empty: offset.began_empty.then_some(true),
     });
     value.as_object_mut().expect("a struct").retain(|_, field| !field.is_null());
     value

@@ -82,6 +82,8 @@ pub(crate) enum Difference {
     /// A router has merged its topic with that of a truncated table.
     TruncatedWithOther,
     Renamed,
+    /// It has the name, and so the topic, of a table that was dropped or renamed.
+    Replaced,
     KeyChanged,
     /// Its key has the same form, but a `USING` clause may have given it other values.
     KeyRewritten,
@@ -98,7 +100,7 @@ pub(crate) enum Difference {
     Deficient(Deficiency),
 }
 
-/// What no read can repair, since it does not tell which rows are gone.
+/// The rows that targets may keep, although the table no longer has them.
 pub(crate) enum Damage {
     None,
     /// Routine maintenance leaves the same traces, and does none.
@@ -282,6 +284,10 @@ impl Tables {
         others.map(|(table, state)| TableDifference { table, name: state.name.clone(), difference }).collect()
     }
 
+    pub(crate) fn is_streamed(&self, id: u32) -> bool {
+        self.by_id.get(&id).is_some_and(|state| state.membership.is_some())
+    }
+
     /// The tables whose topics get their changes.
     pub(crate) fn streamed(&self) -> impl Iterator<Item = (u32, &TableState)> {
         self.by_id.iter().filter(|(_, state)| state.membership.is_some()).map(|(id, state)| (*id, state))
@@ -431,6 +437,13 @@ impl Difference {
         !is_removal && !matches!(self, Self::PartitionPossiblyTruncated | Self::Unpublished | Self::Deficient(_))
     }
 
+    /// Whether a backfill that ends with a sweep repairs its damage. A sink does not change its table's key.
+    pub(crate) const fn needs_sweep(self) -> bool {
+        let is_lasting = matches!(self, Self::Unpublished | Self::Deficient(_) | Self::KeyChanged);
+        let has_damage = !matches!(self.describe().1, Damage::None);
+        has_damage && !is_lasting && !matches!(self, Self::Dropped | Self::Renamed)
+    }
+
     /// The text follows the table's name.
     pub(crate) const fn describe(self) -> (&'static str, Damage) {
         use Damage::{Known, Suspected};
@@ -453,6 +466,7 @@ impl Difference {
             Self::Renamed => {
                 ("was renamed", Known("the topic of that name keeps its rows, and gets none of its changes"))
             }
+            Self::Replaced => ("has replaced another table", REMOVED),
             Self::KeyChanged => ("has another key", Known("targets may keep its rows under their old keys")),
             Self::KeyRewritten => ("has an altered key column", SHIFTED),
             Self::KeyWidened => ("has a key of another type", CONVERTED),

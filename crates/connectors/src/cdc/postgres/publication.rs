@@ -236,9 +236,8 @@ impl Publication {
         batch: &mut SourceBatch,
     ) -> bool {
         let name = escape_identifier(&self.name);
-        // By default a truncate is skipped with a gap, for which the stream must have it.
-        let is_unwanted = |operation| options.has_skipped_operations && options.skipped.contains(&operation);
-        let is_missing = |operation: &Operation| !is_unwanted(*operation) && !operations.contains(operation.code());
+        let is_missing =
+            |operation: &Operation| !options.skipped.contains(operation) && !operations.contains(operation.code());
         let omits_operations = Operation::CHANGES.iter().any(is_missing);
         if omits_operations {
             batch.warn(format!(

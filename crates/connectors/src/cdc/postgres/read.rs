@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use vltava_connect_api::sweep::Cut;
 use vltava_connect_api::{Position, SourceBatch};
 
 use super::catalog::{self, Listed};
@@ -16,6 +17,7 @@ use super::publication::Published;
 use super::select::{definition, relation, select};
 use super::server::{self, MAY_BE_SYNCHRONOUS};
 use super::session::{Budget, Session};
+use super::sweep;
 use crate::cdc::machine::backfill::Backfill;
 use crate::cdc::machine::cursor::{Bound, Key};
 use crate::cdc::machine::{Chunk, ReadEnd};
@@ -132,7 +134,7 @@ impl Read {
 
     /// `None` while the table is not as the last survey showed it, or a streamed transaction is not visible.
     async fn start_chunk(
-        Backfill { table: oid, filter, partition, last }: &Backfill,
+        Backfill { table: oid, filter, partition, last, .. }: &Backfill,
         streamed: &[u32],
         session: &mut Session,
         batch: &mut SourceBatch,
@@ -140,13 +142,7 @@ impl Read {
         if !server::are_visible(&mut session.sql, streamed, VISIBILITY_TIMEOUT).await? {
             return Ok(None);
         }
-        let known = session.machine.offset().tables().and_then(|tables| tables.by_id.get(oid));
-        let listed = catalog::table(&mut session.sql, *oid).await?;
-        let Some(listed) = listed.filter(|it| known.is_some_and(|known| known.name == it.name.to_string())) else {
-            return Ok(None);
-        };
-        let locked = lock(&listed, &listed.name, YIELD_LOCKS, session, batch).await?;
-        let Some((table, from, published)) = locked else { return Ok(None) };
+        let Some((table, from, published)) = lock_known(*oid, session, batch).await? else { return Ok(None) };
         let definition = &table.definition;
         let order = Order::of(definition, &definition.row_identity).or_else(|| Order::of(definition, &definition.key));
         let after = order.as_ref().zip(last.as_ref()).filter(|(order, last)| order.checksum() == last.order);
@@ -204,6 +200,41 @@ impl Read {
         }
         Ok(())
     }
+}
+
+/// Writes the marker that ends a reread, which began at `start`.
+pub(crate) async fn end_reread(
+    oid: u32,
+    start: Cut,
+    session: &mut Session,
+    batch: &mut SourceBatch,
+) -> anyhow::Result<()> {
+    match lock_known(oid, session, batch).await {
+        Ok(Some((table, ..))) => {
+            let position = Position::new(format!("the end of the reread of {}", table.definition.name), None);
+            batch.set_positions(move |_| position.clone());
+            let is_traceable = sweep::is_traceable(oid, &table.definition.name, session);
+            let has_marker = session.events.sweep(&table, start, is_traceable, batch);
+            session.machine.on_sweep(has_marker);
+        }
+        Ok(None) => session.machine.on_chunk(Chunk::Busy),
+        Err(error) => session.machine.on_chunk(failed_chunk(error)?),
+    }
+    session.sql.execute("ROLLBACK").await
+}
+
+/// As [`lock`], but also `None` while the table lacks the name that the last survey showed.
+async fn lock_known(
+    oid: u32,
+    session: &mut Session,
+    batch: &mut SourceBatch,
+) -> anyhow::Result<Option<(Table, String, Published)>> {
+    let known = session.machine.offset().tables().and_then(|tables| tables.by_id.get(&oid));
+    let listed = catalog::table(&mut session.sql, oid).await?;
+    let Some(listed) = listed.filter(|it| known.is_some_and(|known| known.name == it.name.to_string())) else {
+        return Ok(None);
+    };
+    lock(&listed, &listed.name, YIELD_LOCKS, session, batch).await
 }
 
 /// Begins a transaction in which the table stays as it is. The settings and the topic go by `name`. Returns the table,

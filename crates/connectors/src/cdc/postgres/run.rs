@@ -7,12 +7,13 @@ use vltava_host::clock;
 
 use super::connection::ServerError;
 use super::monitor::Watchdog;
-use super::read::Read;
+use super::read::{self, Read};
 use super::server;
 use super::session::{POLL_TIMEOUT, Session};
 use super::snapshot::Snapshot;
 use super::stream::{self, Stream};
 use super::survey::Surveyor;
+use super::sweep;
 use crate::cdc::machine::position::Lsn;
 use crate::cdc::machine::survey::KeyConversion;
 use crate::cdc::machine::{Checkpoint, Notice, Step};
@@ -74,6 +75,8 @@ impl Run {
     /// Completes a batch with the machine's notices and its offset.
     pub(crate) async fn report(&mut self, batch: &mut SourceBatch, key_checks: &KeyChecks) {
         let session = &mut self.session;
+        let may_compact = session.machine.offset().began_empty;
+        batch.keyed_topics.retain(|topic| may_compact && !sweep::is_shared(topic, session));
         batch.gaps.iter_mut().for_each(|gap| session.machine.record_gap(gap));
         for notice in session.machine.take_notices() {
             match notice {
@@ -152,6 +155,9 @@ impl Run {
             Step::ReadChunk(backfill, streamed) => {
                 self.read = Read::chunk(&backfill, &streamed, session, batch).await?
             }
+            Step::Commit => {}
+            Step::Cut(table) => sweep::cut(table, session).await?,
+            Step::Sweep(table, start) => read::end_reread(table, start, session, batch).await?,
             Step::Idle => sleep(POLL_TIMEOUT).await,
         }
         Ok(())

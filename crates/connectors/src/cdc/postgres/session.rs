@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use vltava_connect_api::format::Inexact;
+use vltava_connect_api::sweep::Destinations;
 use vltava_connect_api::{Config, ConfigError, Offsets, Position, SourceBatch};
 
 use super::connection::Connection;
@@ -26,6 +27,7 @@ pub(crate) struct Session {
     pub(crate) sql: Connection,
     pub(crate) server_version: u32,
     pub(crate) events: Events,
+    pub(crate) destinations: Arc<dyn Destinations>,
 }
 
 /// The settings that say where the changes come from.

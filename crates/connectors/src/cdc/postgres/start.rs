@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use vltava_connect_api::SourceBatch;
 use vltava_connect_api::format::{Format, FormatCheck};
+use vltava_connect_api::sweep::Destinations;
 
 use super::catalog;
 use super::change::must_repeat;
@@ -23,6 +24,7 @@ use super::session::{Database, Session};
 use super::slot::{self, START_OVER};
 use super::snapshot::Snapshot;
 use super::survey::Surveyor;
+use super::sweep;
 use super::withholding;
 use crate::cdc::machine::offset::Offset;
 use crate::cdc::machine::position::Lsn;
@@ -43,6 +45,7 @@ pub(crate) struct Request {
     pub(crate) options: Arc<Options>,
     pub(crate) database: Database,
     pub(crate) events: Events,
+    pub(crate) destinations: Arc<dyn Destinations>,
     /// Those that have arrived outside the stream.
     pub(crate) signals: Vec<Signal>,
     /// Takes a description of what the start waits for.
@@ -66,11 +69,15 @@ struct Opening<'a> {
 
 impl Request {
     pub(crate) async fn start(self, stored: Option<Offset>, batch: &mut SourceBatch) -> anyhow::Result<Started> {
-        let Self { options, database, events, signals, waits } = self;
+        let Self { options, database, events, destinations, signals, waits } = self;
         let policy = options.policy;
         let mut sql = database.endpoint.connect(Protocol::Sql).await?;
         let server_version = sql.value("SHOW server_version_num", 0).await?.parse()?;
         ensure!(server_version >= MIN_SERVER_VERSION, "change capture needs PostgreSQL 12 or later");
+        let began_empty = match &stored {
+            Some(offset) => offset.began_empty,
+            None => !sweep::has_records(&mut sql, &options, &*destinations).await?,
+        };
         let mut opening =
             Opening { options: &options, database: &database, waits: &waits, sql: &mut sql, server_version };
         let (mut plan, (opened, snapshot), watchdog) = if policy.snapshot_mode == SnapshotMode::InitialOnly {
@@ -91,10 +98,11 @@ impl Request {
             (plan, opened, Some(start_watchdog(database.endpoint.connect(Protocol::Sql).await?)))
         };
         plan.offset.format = Some(options.modes.format);
+        plan.offset.began_empty = began_empty;
         let (last_commit, clock) = (plan.continues.then_some(plan.offset.progress.end), Clock::start());
         let machine = Machine::new(policy, plan, opened, clock.now_ms());
         let machine = machine.map_err(|cause| must_repeat(cause, snapshot.as_ref()))?;
-        let session = Session { machine, options, database, sql, server_version, events };
+        let session = Session { machine, options, database, sql, server_version, events, destinations };
         Ok(Started::Running(Box::new(Run::new(session, snapshot, watchdog, last_commit, clock))))
     }
 }

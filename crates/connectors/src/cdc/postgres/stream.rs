@@ -16,6 +16,7 @@ use super::pgoutput::{Change, Message};
 use super::replication::{Frame, Replication};
 use super::session::{Budget, Database, POLL_TIMEOUT, Session, to_offsets};
 use super::snapshot::Snapshot;
+use super::sweep;
 use crate::cdc::machine::offset::Offset;
 use crate::cdc::machine::position::{Commit, LogicalMessage, Lsn, MessageKind, Progress};
 use crate::cdc::machine::signal::Signal;
@@ -25,6 +26,9 @@ use crate::cdc::records::row::Cell;
 
 /// The server sends each message by itself. Letting some gather saves wake-ups and small batches.
 const LINGER: Duration = Duration::from_millis(1);
+
+const UNCHOSEN: &str = "and its topic may feed an archive, because the connector had offsets or its topics had records \
+    before; set skipped.operations=none to publish truncations, or skipped.operations=t to leave them out";
 
 pub(crate) struct Stream {
     pub(crate) replication: Replication,
@@ -216,12 +220,22 @@ impl Stream {
                 }
             }
             Message::Truncate { tables } => {
-                let (count, unread) = (batch.records.len(), session.machine.unread());
-                let is_omitted = |oid: u32| unread.is_some_and(|(unread, cursor)| unread.omits_truncate(cursor, oid));
-                for oid in tables.iter().filter(|oid| !is_omitted(**oid)) {
-                    if let Some(table) = &self.descriptions.get(*oid)?.table {
-                        session.events.truncate(table, batch);
+                let count = batch.records.len();
+                for &oid in &tables {
+                    let unread = session.machine.unread();
+                    if unread.is_some_and(|(unread, cursor)| unread.omits_truncate(cursor, oid)) {
+                        continue;
                     }
+                    let Some(table) = &self.descriptions.get(oid)?.table else { continue };
+                    let name = &table.definition.name;
+                    let is_outbox = session.options.is_outbox(table.definition.columns.iter().map(|it| &it.name));
+                    if session.machine.removes_rows().is_none() && !is_outbox {
+                        let position = mark.position(session.machine.offset(), &session.options.naming.prefix);
+                        batch.stop_at(position, format!("table {name} was truncated, {UNCHOSEN}"));
+                        continue;
+                    }
+                    let is_traceable = sweep::is_traceable(oid, name, session);
+                    session.events.truncate(table, is_traceable, batch);
                 }
                 if !context.is_replay {
                     session.machine.on_truncate(&tables, count < batch.records.len());

@@ -1,21 +1,24 @@
 //! Debezium's records: changes, tombstones, logical messages, transaction boundaries and heartbeats.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use indexmap::IndexMap;
-use vltava_connect_api::{Data, Record, SourceBatch, Value, text_fields};
+use vltava_connect_api::sweep::{self, Cut, Marker};
+use vltava_connect_api::{Data, Record, SourceBatch, Value, change_event, text_fields};
 use vltava_connect_converters::Converter;
 use vltava_host::{clock, random};
 use vltava_protocol::batch::RecordHeader;
 
+use super::absent_row::absent_row;
 use super::definition::TableName;
 use super::envelope::{
     block_schema, boundary_schemas, collection_schema, heartbeat_schemas, message_schemas, source_schema, string, text,
 };
 use super::options::{Operation, Options};
 use super::row::Cell;
-use super::table::{Table, Template};
+use super::table::{Table, Template, Uniqueness};
 use crate::cdc::machine::position::Lsn;
 use crate::cdc::values::schemas::fill;
 use crate::hex::uuid;
@@ -47,6 +50,8 @@ pub(crate) struct Events {
     /// The current transaction's events for each table, if transactions are reported.
     pub(crate) counts: Option<IndexMap<String, i64>>,
     block: Template,
+    /// Those that have had a record in this run.
+    topics: HashSet<Arc<str>>,
     /// The keys and values of the other records.
     message: [Template; 2],
     boundary: [Template; 2],
@@ -56,7 +61,7 @@ pub(crate) struct Events {
 impl Events {
     pub(crate) fn new(options: Arc<Options>, mut header_converter: Converter) -> anyhow::Result<Self> {
         let context = [
-            ("__debezium.context.connectorLogicalName", options.naming.prefix.clone()),
+            (change_event::SERVER_NAME, options.naming.prefix.clone()),
             ("__debezium.context.taskId", "0".to_owned()),
             (sender::CONNECTOR_NAME, CONNECTOR.to_owned()),
             ("__debezium.context.runId", uuid(random::bytes(), 4)),
@@ -72,6 +77,7 @@ impl Events {
             header_converter,
             context_headers,
             counts: None,
+            topics: HashSet::new(),
             block: Template::new(block_schema()),
             message: message_schemas(options.modes.binary.schema()).map(Template::new),
             boundary: boundary_schemas().map(Template::new),
@@ -97,11 +103,22 @@ impl Events {
 
     /// A row as a query has just found it, between changes. It does not count as an event of their transaction.
     pub(crate) fn reread(&mut self, table: &Table, row: &[Cell<'_>], batch: &mut SourceBatch) -> anyhow::Result<()> {
+        self.between_changes(|events| events.create(table, Operation::Read, row, batch))
+    }
+
+    /// The marker after a reread that began at `start`. Returns false if the table's key allows none.
+    pub(crate) fn sweep(&mut self, table: &Table, start: Cut, is_traceable: bool, batch: &mut SourceBatch) -> bool {
+        let Some((key, before)) = absent(table) else { return false };
+        self.between_changes(|events| events.push_marker(table, key, before, Some(start), is_traceable, batch));
+        true
+    }
+
+    fn between_changes<T>(&mut self, write: impl FnOnce(&mut Self) -> T) -> T {
         let Provenance { lsn, last_commit, .. } = self.provenance;
         let (time_us, snapshot) = (clock::now().0 * 1000, Some("incremental"));
         let read = Provenance { time_us, lsn, last_commit, snapshot, ..Provenance::default() };
         let (provenance, counts) = (std::mem::replace(&mut self.provenance, read), self.counts.take());
-        let outcome = self.create(table, Operation::Read, row, batch);
+        let outcome = write(self);
         (self.provenance, self.counts) = (provenance, counts);
         outcome
     }
@@ -152,18 +169,26 @@ impl Events {
         Ok(())
     }
 
-    pub(crate) fn truncate(&mut self, table: &Table, batch: &mut SourceBatch) {
+    pub(crate) fn truncate(&mut self, table: &Table, is_traceable: bool, batch: &mut SourceBatch) {
+        let name = &table.definition.name;
         if self.skips(Operation::Truncate) {
-            let name = &table.definition.name;
-            if self.options.has_skipped_operations {
-                return batch.warn(format!("a TRUNCATE of {name} was left out, because skipped.operations lists t"));
-            }
-            return batch.report_gap(format!(
-                "a TRUNCATE of {name} was left out, so targets keep its rows; set skipped.operations to none, or to t if \
-                 that is intended"
-            ));
+            return batch.warn(format!("a TRUNCATE of {name} was left out, because skipped.operations lists t"));
         }
-        self.push(table, Operation::Truncate, Data::default(), [Value::Null, Value::Null], None, batch);
+        if self.is_outbox(table) {
+            return self.push(table, Operation::Truncate, Data::default(), [Value::Null, Value::Null], None, batch);
+        }
+        match (absent(table), self.options.flattens) {
+            // The transform drops a truncation, but not a delete.
+            (Some((key, before)), true) => self.push_marker(table, key, before, None, is_traceable, batch),
+            (None, true) => batch.report_gap(format!(
+                "ExtractNewRecordState has dropped a TRUNCATE of {name}, so targets keep its rows; move the transform to \
+                 the sink, or set skipped.operations=t if that is intended"
+            )),
+            (absent, false) => {
+                let key = absent.map(|(key, _)| key).unwrap_or_default();
+                self.push_marker(table, key, Value::Null, None, is_traceable, batch);
+            }
+        }
     }
 
     pub(crate) fn message(&mut self, prefix: &str, content: &[u8], batch: &mut SourceBatch) {
@@ -203,6 +228,30 @@ impl Events {
         self.options.skipped.contains(&operation)
     }
 
+    fn is_outbox(&self, table: &Table) -> bool {
+        self.options.is_outbox(table.definition.columns.iter().map(|column| &column.name))
+    }
+
+    /// A delete without a tombstone if there is a row `before`, and otherwise a truncation.
+    fn push_marker(
+        &mut self,
+        table: &Table,
+        key: Data,
+        before: Value,
+        start: Option<Cut>,
+        is_traceable: bool,
+        batch: &mut SourceBatch,
+    ) {
+        let operation = if before == Value::Null { Operation::Truncate } else { Operation::Delete };
+        let index = batch.records.len();
+        self.push(table, operation, key, [before, Value::Null], None, batch);
+        batch.records.truncate(index + 1);
+        let checksum = crc32c::crc32c(format!("{}.{}", self.options.naming.prefix, table.definition.name).as_bytes());
+        let record = &mut batch.records[index];
+        record.partition = Some(sweep::PARTITION);
+        Marker { start, ends: Vec::new(), is_traceable, table: checksum }.write(&mut record.headers);
+    }
+
     fn push(
         &mut self,
         table: &Table,
@@ -212,6 +261,12 @@ impl Events {
         other_key: Option<RecordHeader>,
         batch: &mut SourceBatch,
     ) {
+        if !self.topics.contains(&table.topic) {
+            self.topics.insert(Arc::clone(&table.topic));
+            if table.uniqueness != Uniqueness::Unconstrained && !self.is_outbox(table) && absent(table).is_some() {
+                batch.keyed_topics.push(Arc::clone(&table.topic));
+            }
+        }
         let name = &table.definition.name;
         let (block, now_ms) = (self.count(|| name.to_string()), clock::now().0);
         let [ms, us, ns] = [1, 1000, 1_000_000].map(|factor| Value::Int(now_ms * factor));
@@ -276,6 +331,13 @@ impl Events {
             number(origin.as_ref().map(|(_, lsn)| lsn.0)),
         ])
     }
+}
+
+/// The key and the old row of a delete that concerns no row.
+fn absent(table: &Table) -> Option<(Data, Value)> {
+    let row = absent_row(table)?;
+    let mut discarded = SourceBatch::default();
+    Some((table.key(&row, &mut discarded).ok()?, table.row(&row, &mut discarded).ok()?))
 }
 
 fn header(converter: &mut Converter, key: &'static str, data: Data) -> anyhow::Result<RecordHeader> {

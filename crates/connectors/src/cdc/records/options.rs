@@ -14,7 +14,7 @@ use crate::cdc::values::types::Modes;
 use crate::cdc::withholding::Withholding;
 use crate::cdc::withholding::rules::Rules;
 use crate::hex::from_hex;
-use crate::postgres::values::names::MOVED_ROWS_TABLE;
+use crate::postgres::values::names::SINK_TABLES;
 
 pub(crate) struct Options {
     pub(crate) database: String,
@@ -25,8 +25,8 @@ pub(crate) struct Options {
     pub(crate) queries: BTreeMap<String, String>,
     pub(crate) messages: Filter,
     pub(crate) skipped: Vec<Operation>,
-    /// Whether the user has chosen them.
-    pub(crate) has_skipped_operations: bool,
+    /// Whether a transform replaces envelopes by their rows.
+    pub(crate) flattens: bool,
     pub(crate) has_tombstones: bool,
     pub(crate) skips_unchanged: bool,
     pub(crate) has_transaction_metadata: bool,
@@ -103,6 +103,8 @@ impl Options {
         }
         let strategies =
             [("trust_offset", false), ("no_validation", false), ("trust_slot", true), ("trust_greater_lsn", true)];
+        let skipped = skipped_operations(config)?;
+        let skips_removals = skipped.contains(&Operation::Delete) || skipped.contains(&Operation::Truncate);
         let has_transaction_metadata = config.flag("provide.transaction.metadata")?;
         Ok(Self {
             database: config.text("database.dbname")?.to_owned(),
@@ -113,13 +115,13 @@ impl Options {
                 trusts_slot: config.choice(STRATEGY, &strategies)?,
                 is_exactly_once: false,
                 reports_transactions: has_transaction_metadata,
-                merges_topics: merges_topics(config),
-                reports_suspected_gaps: config.flag("vltava.suspected.gaps.enable")?,
+                merges_topics: has_transform(config, &["ByLogicalTableRouter", "ToLogicalTopicRouter", "RegexRouter"]),
+                removes_rows: config.get("skipped.operations").map(|_| !skips_removals),
             },
             queries: queries(config)?,
             messages: Filter::new(config, "message.prefix")?,
-            skipped: skipped_operations(config)?,
-            has_skipped_operations: !config.is_defaulted("skipped.operations"),
+            skipped,
+            flattens: has_transform(config, &["ExtractNewRecordState"]),
             has_tombstones: config.flag("tombstones.on.delete")?,
             skips_unchanged: config.flag("skip.messages.without.change")?,
             has_transaction_metadata,
@@ -158,7 +160,9 @@ impl Options {
 
     /// By its name alone. The tables of PostGIS and of the sink are never captured.
     pub(crate) fn may_capture(&self, table: &TableName) -> bool {
-        table.name != "spatial_ref_sys" && table.name != MOVED_ROWS_TABLE && self.withholding.rules.allow(table)
+        table.name != "spatial_ref_sys"
+            && !SINK_TABLES.contains(&table.name.as_str())
+            && self.withholding.rules.allow(table)
     }
 
     pub(crate) fn snapshots(&self, oid: u32, table: &TableName) -> bool {
@@ -244,10 +248,9 @@ fn signal_tables(config: &Config) -> Vec<String> {
     tables.iter().filter(|_| !source.is_empty()).map(|table| table.replace('"', "")).collect()
 }
 
-fn merges_topics(config: &Config) -> bool {
-    const ROUTERS: [&str; 3] = ["ByLogicalTableRouter", "ToLogicalTopicRouter", "RegexRouter"];
-    let is_router = |class: &str| ROUTERS.iter().any(|router| class.trim().ends_with(router));
-    config.list("transforms").iter().any(|alias| config.get(&format!("transforms.{alias}.type")).is_some_and(is_router))
+fn has_transform(config: &Config, classes: &[&str]) -> bool {
+    let is_listed = |class: &str| classes.iter().any(|listed| class.trim().ends_with(listed));
+    config.list("transforms").iter().any(|alias| config.get(&format!("transforms.{alias}.type")).is_some_and(is_listed))
 }
 
 fn selection(config: &Config) -> u32 {

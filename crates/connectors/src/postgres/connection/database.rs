@@ -92,6 +92,12 @@ impl Database {
         self
     }
 
+    /// The hosts and the database, without credentials.
+    pub(crate) fn address(&self) -> String {
+        let hosts = Vec::from_iter(self.hosts.iter().map(|(host, port)| format!("{host}:{port}"))).join(",");
+        format!("{hosts}/{}", self.config.get_dbname().unwrap_or_default())
+    }
+
     /// The connection closes when it is dropped.
     pub(crate) async fn connect(&self) -> anyhow::Result<Connection> {
         let client = self.connect_to_any_host().await.context("cannot connect to the database at connection.url")?;

@@ -1,5 +1,6 @@
 //! The sink under the settings of Debezium's JDBC connector.
 
+use vltava_connect_api::table_sink::TableSink;
 use vltava_connect_api::{Config, ConfigError, Kind, Properties, Record, Setting, Sink, SinkError};
 
 use super::flavor::DEBEZIUM;
@@ -36,7 +37,7 @@ impl Sink for DebeziumSink {
         Setting::optional(DEBEZIUM.key_fields, Kind::List, "The columns of the primary key."),
         Setting::optional("field.include.list", Kind::List, "The only fields to write, as field or topic:field."),
         Setting::optional("field.exclude.list", Kind::List, "The fields to leave out, as field or topic:field."),
-        Setting::with_default("delete.enabled", Kind::Boolean, "false", "Whether deletes are applied, or skipped."),
+        statement::DELETE,
         statement::TRUNCATE,
         Setting::with_default("schema.evolution", Kind::String, "none", "With basic, tables are created and altered."),
         Setting::with_default("quote.identifiers", Kind::Boolean, "false", "Whether names keep their case."),
@@ -98,6 +99,10 @@ impl Sink for DebeziumSink {
     fn take_gaps(&mut self) -> Vec<String> {
         self.0.take_gaps()
     }
+
+    fn as_table_sink(&mut self) -> Option<&mut dyn TableSink> {
+        self.0.as_table_sink()
+    }
 }
 
 /// As in Debezium, the settings that only Confluent's sink has stay without effect.
@@ -118,6 +123,7 @@ fn translated(config: &Config) -> Result<Config, ConfigError> {
     let names = config.values().keys().map(String::as_str).filter(|name| !unknown.contains(name) && !is_handled(name));
     let kept = names.filter_map(|name| Some((name, config.get(name)?)));
     let values = derived.into_iter().chain(renamed).chain(kept);
-    let values: Properties = values.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    let mut values: Properties = values.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    values.extend(config.get("name").map(|name| ("name".to_owned(), name.to_owned())));
     config.with_values(values).with_defaults(&[settings::DIALECT, settings::TIME_ZONE])
 }

@@ -9,7 +9,7 @@ pub(crate) struct Flavor {
     pub(crate) to_create: &'static str,
     pub(crate) to_evolve: &'static str,
     /// Debezium's sink makes underscores of a topic's dots, takes `${source.NAME}` in a table's name, applies every
-    /// envelope, and skips deletes unless they are enabled.
+    /// envelope, and skips the deletes that it does not apply.
     pub(crate) is_debezium: bool,
 }
 

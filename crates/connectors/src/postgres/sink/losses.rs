@@ -9,8 +9,6 @@ use vltava_connect_api::change_event::{Envelope, Operation};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Loss {
     MissedUpdate,
-    /// A placeholder for a row that the table lacks.
-    MissingValue,
     /// A placeholder after a change of the key, whose old row may not be the one that the sink has found.
     UncertainValue,
     SkippedTruncation,
@@ -60,10 +58,6 @@ impl Loss {
         match self {
             Self::MissedUpdate => format!(
                 "insert.mode=update found no row for {count} records, the first at {first}; upsert would add them"
-            ),
-            Self::MissingValue => format!(
-                "{count} records, the first at {first}, leave out an unchanged value of a row that the table lacks, \
-                 which is harmless only if they were delivered before; {REMEDY}"
             ),
             Self::UncertainValue => format!(
                 "{count} records, the first at {first}, change a key and leave out an unchanged value, which may now \

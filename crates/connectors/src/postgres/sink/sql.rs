@@ -46,7 +46,7 @@ impl Plan<'_> {
                     columns(self.keys())
                 )
             }
-            Action::Upsert | Action::InsertIfAbsent => {
+            Action::Upsert => {
                 format!("{} ON CONFLICT ({}) DO NOTHING", self.insert(value), columns(self.keys()))
             }
         };
@@ -56,7 +56,7 @@ impl Plan<'_> {
     /// The cells for which the statement returns whether the row has their values, with their indexes.
     pub(crate) fn checked(&self, action: Action) -> impl Iterator<Item = (usize, &Cell<'_>)> {
         // The other actions select the row by its key.
-        let inserts = matches!(action, Action::Insert | Action::InsertIfAbsent | Action::Upsert);
+        let inserts = matches!(action, Action::Insert | Action::Upsert);
         self.cells.iter().enumerate().filter(move |(index, cell)| match cell.generated {
             Some(Generated::Computed { .. }) => *index >= self.key_count || inserts,
             Some(Generated::Identity) => *index >= self.key_count && matches!(action, Action::Upsert | Action::Update),

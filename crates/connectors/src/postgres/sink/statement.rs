@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use vltava_connect_api::change_event::{self, Envelope, Operation};
+use vltava_connect_api::table_sink::{DELETE_SETTING, Removals, TRUNCATE_SETTING};
 use vltava_connect_api::text_fields::TextFields;
 use vltava_connect_api::{Config, ConfigError, Kind, Record, Schema, Setting, Value, spelling};
 use vltava_connect_converters::{header, json};
@@ -18,8 +19,13 @@ use crate::postgres::values::names::Case;
 
 pub(crate) const INSERT_MODE: Setting =
     Setting::with_default("insert.mode", Kind::String, "insert", "insert, upsert or update.");
+pub(crate) const DELETE: Setting = Setting::optional(
+    DELETE_SETTING,
+    Kind::Boolean,
+    "Whether deletes are applied, or skipped. By default, a new sink that writes by key applies them to its copies.",
+);
 pub(crate) const TRUNCATE: Setting =
-    Setting::with_default("truncate.enabled", Kind::Boolean, "false", "Whether a truncation empties the table.");
+    Setting::optional(TRUNCATE_SETTING, Kind::Boolean, "The same for truncations. With true, one may empty the table.");
 pub(crate) const UNWRAP: Setting = Setting::optional(
     "vltava.unwrap.enable",
     Kind::Boolean,
@@ -41,8 +47,7 @@ pub(crate) struct Planner {
     selection: Selection,
     epoch_fields: Vec<String>,
     string_column: Option<String>,
-    deletes: bool,
-    pub(crate) truncates: bool,
+    pub(crate) removals: Removals,
     /// `None` leaves it to the table and the other settings.
     unwraps: Option<bool>,
     placeholder: Placeholder,
@@ -51,7 +56,6 @@ pub(crate) struct Planner {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Action {
     Insert,
-    InsertIfAbsent,
     Upsert,
     Update,
     Delete,
@@ -120,7 +124,7 @@ impl Planner {
             ("record_key", KeyMode::RecordKey),
             ("record_value", KeyMode::RecordValue),
         ];
-        let unwraps = config.get(UNWRAP.name).map(|_| config.flag(UNWRAP.name)).transpose()?;
+        let choice = |name| config.get(name).map(|_| config.flag(name)).transpose();
         let mut planner = Self {
             flavor,
             table_format: config.text(flavor.table_format)?.to_owned(),
@@ -131,9 +135,8 @@ impl Planner {
             selection: Selection::new(config, flavor)?,
             epoch_fields: config.list("timestamp.fields.list"),
             string_column: config.get("string.output.value.column.name").map(str::to_owned),
-            deletes: config.flag("delete.enabled")?,
-            truncates: config.flag(TRUNCATE.name)?,
-            unwraps: unwraps.or(flavor.is_debezium.then_some(true)),
+            removals: Removals { deletes: choice(DELETE.name)?, truncates: choice(TRUNCATE.name)? },
+            unwraps: choice(UNWRAP.name)?.or(flavor.is_debezium.then_some(true)),
             placeholder: Placeholder::new(config)?,
         };
         let example = planner.substitute("t", |_| Ok("t"));
@@ -151,11 +154,16 @@ impl Planner {
                 flavor.key_fields,
                 format!("{key_mode}=kafka needs three columns: topic, partition and offset"),
             )),
-            mode if planner.deletes && mode != KeyMode::RecordKey => {
-                Err(config.invalid("delete.enabled", format!("it needs {key_mode}=record_key")))
+            KeyMode::None | KeyMode::Kafka if planner.removals.deletes == Some(true) => {
+                Err(config.invalid(DELETE.name, format!("it needs {key_mode}=record_key")))
             }
             _ => Ok(planner),
         }
+    }
+
+    /// Whether a table has one row for each key of the records.
+    pub(crate) fn is_keyed(&self) -> bool {
+        self.action != Action::Insert && self.key_mode != KeyMode::Kafka
     }
 
     /// What selects a record's table: its topic, or the table's name if that depends on the envelope. `None` for a
@@ -235,15 +243,20 @@ impl Planner {
         let operation = envelope.map(|envelope| envelope.operation);
         let empty = |action, is_skipped| Plan { action, is_skipped, cells: Vec::new(), key_count: 0, table, row };
         if operation == Some(Operation::Truncate) {
-            return Ok(empty(Action::Truncate, !self.truncates));
+            return Ok(empty(Action::Truncate, self.removals.truncates != Some(true)));
         }
         let is_delete = operation.map_or(*row == Value::Null, |operation| operation == Operation::Delete);
-        if is_delete && !self.deletes {
+        if is_delete && !self.removals.deletes.unwrap_or(self.is_keyed()) {
             let what = if envelope.is_some() { "the record is a delete" } else { "the value is null" };
-            ensure!(self.flavor.is_debezium, "{what}; set delete.enabled=true, or filter tombstones out");
+            let skips = self.flavor.is_debezium || self.is_keyed();
+            ensure!(skips, "{what}; set delete.enabled=true, or filter tombstones out");
             return Ok(empty(Action::Delete, true));
         }
-        let mut cells = self.key_cells(record, (row, schema))?;
+        let mut cells = if is_delete && self.key_mode == KeyMode::RecordValue {
+            self.deleted_key(record)?
+        } else {
+            self.key_cells(record, (row, schema))?
+        };
         let key_count = cells.len();
         ensure!(key_count > 0 || self.key_mode == KeyMode::None, "the primary key has no fields");
         if let Some(cell) = cells.iter().find(|cell| *cell.value == Value::Null) {
@@ -255,8 +268,7 @@ impl Planner {
                 _ => self.fields((row, schema), |name| self.selection.has(&record.topic, name))?,
             };
             // A new row has no value to keep, and a snapshot has read every value.
-            let may_keep =
-                self.action != Action::Insert && self.key_mode != KeyMode::Kafka && operation != Some(Operation::Read);
+            let may_keep = self.is_keyed() && operation != Some(Operation::Read);
             for cell in values {
                 if cells[..key_count].iter().all(|key| key.column != cell.column) {
                     cells.push(Cell { is_unchanged: may_keep && self.placeholder.matches(&cell.value), ..cell });
@@ -307,13 +319,13 @@ impl Planner {
 
     /// Unless a setting decides, envelopes are stored wherever an earlier release could store them on purpose: by
     /// inserts, in a table with a column for them, or through a list of their fields.
-    fn unwraps(&self, envelope: Envelope<'_>, has_column: impl Fn(&str) -> bool) -> bool {
+    pub(crate) fn unwraps(&self, envelope: Envelope<'_>, has_column: impl Fn(&str) -> bool) -> bool {
         self.unwraps.unwrap_or_else(|| {
             let is_in_row = |name: &str| matches!(envelope.after().0, Value::Object(row) if row.contains_key(name));
             let stores = has_column("\"after\"") && has_column("\"op\"") && !(is_in_row("after") && is_in_row("op"));
             let listed = self.included_fields();
             let lists = !listed.is_empty() && listed.iter().all(|name| envelope.has_field(name));
-            self.action != Action::Insert && self.key_mode != KeyMode::Kafka && !stores && !lists
+            self.is_keyed() && !stores && !lists
         })
     }
 
@@ -335,6 +347,22 @@ impl Planner {
             name += &(one_name(source(field)?) + rest);
         }
         Ok(name)
+    }
+
+    /// A delete has no value to take the key from, and its old row has only the columns of the replica identity.
+    fn deleted_key<'a>(&self, record: &'a Record) -> anyhow::Result<Vec<Cell<'a>>> {
+        let key = (&record.key.value, record.key.schema.as_deref());
+        let cells = match (key.0, &self.key_fields[..]) {
+            (Value::Object(_), names) => self.fields(key, |name| names.iter().any(|listed| listed == name))?,
+            _ => Vec::new(),
+        };
+        ensure!(
+            !cells.is_empty() && cells.len() == self.key_fields.len(),
+            "the record is a delete, and its key lacks a field of {}; set {}=record_key, or {DELETE_SETTING}=false",
+            self.flavor.key_fields,
+            self.flavor.key_mode
+        );
+        Ok(cells)
     }
 
     fn key_cells<'a>(&self, record: &'a Record, row: Part<'a>) -> anyhow::Result<Vec<Cell<'a>>> {
@@ -403,6 +431,12 @@ impl<'a> Plan<'a> {
 
     pub(crate) const fn has_row(&self) -> bool {
         !matches!(self.action, Action::Delete | Action::Truncate)
+    }
+
+    /// Makes it delete the row that it would write.
+    pub(crate) fn erase(&mut self) {
+        self.cells.truncate(self.key_count);
+        self.action = Action::Delete;
     }
 
     /// Leaves an identity column outside the key to the table if its value is null. A statement needs one column.

@@ -11,7 +11,7 @@ use vltava_host::log::warn;
 use vltava_pattern::Pattern;
 
 use crate::postgres::connection::untyped;
-use crate::postgres::values::names::{MOVED_ROWS_TABLE, quote};
+use crate::postgres::values::names::{SINK_TABLES, quote};
 
 const LIST_TABLES: &str = "SELECT current_database()::text, n.nspname::text, c.relname::text, c.relispartition, \
     c.relkind IN ('v', 'f') FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
@@ -127,7 +127,7 @@ impl Selection {
     fn selects(&self, table: &Table, is_partition: bool) -> bool {
         let is_listed = |names: &[String]| names.iter().any(|name| table.is_named(name));
         let is_matched = |patterns: &[Pattern]| patterns.iter().any(|pattern| table.matches(pattern));
-        let is_sink_table = table.name.as_deref() == Some(MOVED_ROWS_TABLE);
+        let is_sink_table = table.name.as_deref().is_some_and(|name| SINK_TABLES.contains(&name));
         let is_included = match self.whitelist.is_empty() {
             true => !is_partition && !is_sink_table && (self.included.is_empty() || is_matched(&self.included)),
             false => is_listed(&self.whitelist),

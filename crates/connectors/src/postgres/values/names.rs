@@ -5,8 +5,11 @@ use vltava_connect_api::{Config, ConfigError};
 
 use crate::postgres::connection::settings::QUOTING;
 
-/// The sink's own table, which sources leave out.
 pub(crate) const MOVED_ROWS_TABLE: &str = "vltava_moved_rows";
+pub(crate) const OFFSETS_TABLE: &str = "vltava_sink_offsets";
+
+/// The sink's own tables, which sources leave out.
+pub(crate) const SINK_TABLES: [&str; 2] = [MOVED_ROWS_TABLE, OFFSETS_TABLE];
 
 /// PostgreSQL would cut a longer name short, which could make it name something else.
 const MAX_IDENTIFIER_BYTES: usize = 63;

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use vltava_connect_api::sweep::Cut;
+
 use super::database::{Change, Database, Effect, KEYS, Table};
 use crate::cdc::machine::backfill::Backfill;
 use crate::cdc::machine::cursor::{Bound, Cursor, Key};
@@ -32,6 +34,8 @@ pub(super) struct Connector {
     /// The stream's changes that the targets have applied, each with the large value that its old row had then. As the
     /// sink does, a target takes that value again when a change of a key is repeated.
     applied: BTreeMap<(i64, usize), Option<u32>>,
+    /// The keys of each topic's records.
+    logs: BTreeMap<&'static str, Vec<u32>>,
 }
 
 pub(super) struct Run {
@@ -40,6 +44,8 @@ pub(super) struct Run {
     stream: Option<Stream>,
     /// Not applied to the targets yet. Only exactly once can there be any between steps.
     records: Vec<Record>,
+    /// The marker that follows `records`, with its topic and its cut.
+    marker: Option<(&'static str, usize)>,
     /// The latest offset, unless it is committed or does not cover `records`.
     offset: Option<Offset>,
     /// Whether an offset has followed the last record.
@@ -82,6 +88,7 @@ impl Connector {
             targets,
             deliveries: 0,
             applied,
+            logs: BTreeMap::new(),
         }
     }
 
@@ -117,9 +124,32 @@ impl Connector {
                 self.reread = database.tables.get(&backfill.table).filter(|_| backfill.is_whole()).map(|it| it.name);
                 self.deliveries += 1;
             }
-            Step::Idle => {}
+            Step::Cut(table) => match database.tables.get(&table) {
+                Some(table) => {
+                    assert!(run.records.is_empty(), "a cut follows all earlier records");
+                    let end = self.logs.get(table.name).map_or(0, Vec::len);
+                    run.machine.on_cut(Cut { topic_id: table.name.to_owned(), offsets: vec![end as i64] });
+                }
+                None => run.machine.on_chunk(Chunk::Busy),
+            },
+            Step::Sweep(table, start) => {
+                let known = &run.machine.offset().tables().unwrap().by_id[&table].name;
+                match database.tables.get(&table).filter(|table| table.name == known) {
+                    Some(table) => {
+                        // As the worker does, it leaves out a marker whose cut is of another topic.
+                        if table.name == start.topic_id {
+                            run.marker = Some((table.name, start.offsets[0] as usize));
+                        } else {
+                            self.gaps.push(format!("topic {} was created again", table.name));
+                        }
+                        run.machine.on_sweep(true);
+                    }
+                    None => run.machine.on_chunk(Chunk::Busy),
+                }
+            }
+            Step::Commit | Step::Idle => {}
         }
-        let has_records = count < run.records.len();
+        let has_records = count < run.records.len() || run.marker.is_some();
         self.deliveries += u64::from(has_records);
         self.report(has_records, database);
     }
@@ -172,7 +202,15 @@ impl Connector {
         opened.survey = Some(database.survey(&self.captured));
         let machine = Machine::new(self.policy, plan, opened, now_ms).unwrap();
         let snapshot = database.tables.clone();
-        self.run = Some(Run { machine, snapshot, stream: None, records: vec![], offset: None, is_covered: true });
+        self.run = Some(Run {
+            machine,
+            snapshot,
+            stream: None,
+            records: vec![],
+            marker: None,
+            offset: None,
+            is_covered: true,
+        });
         self.report(false, database);
     }
 
@@ -210,6 +248,7 @@ impl Connector {
             let target = self.targets.entry(topic).or_default();
             match effect {
                 Effect::Row { old, new } => {
+                    self.logs.entry(topic).or_default().extend(old.into_iter().chain(new.map(|new| new.0)));
                     let mut earlier = old.and_then(|old| target.remove(&old)?.1);
                     if let Some(saved) = change.map(|change| *self.applied.entry(change).or_insert(earlier))
                         && old != new.map(|new| new.0)
@@ -221,6 +260,10 @@ impl Connector {
                 Effect::Truncate => target.clear(),
                 Effect::Signal(_) => unreachable!("a signal has no record"),
             }
+        }
+        if let Some((topic, cut)) = self.run.as_mut().unwrap().marker.take() {
+            let mentioned = &self.logs.entry(topic).or_default()[cut..];
+            self.targets.entry(topic).or_default().retain(|key, _| mentioned.contains(key));
         }
     }
 }
