@@ -17,7 +17,7 @@ from harness.processes import wait_for
 FAST_COMMITS = {"offset.flush.interval.ms": 200}
 
 #: Debezium's default, which accepts the values that its format changes.
-AS_DEBEZIUM = {"event.converting.failure.handling.mode": "warn"}
+AS_DEBEZIUM = {"event.converting.failure.handling.mode": "warn", "skipped.operations": "t"}
 
 MODES = {
     "default": {},

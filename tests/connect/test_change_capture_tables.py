@@ -200,7 +200,8 @@ def test_a_wider_key_is_a_gap_only_if_its_bytes_change_and_its_topic_depends_on_
         catch_up(worker, sources[name], name)
         task = worker.task(name)
         is_read = new != "text"
-        assert (task["records"], task["gaps"], bool(task["warnings"])) == (rows * (1 + is_read), count, is_read), (name, task)
+        expected = (2 * rows if is_read else rows, count, is_read)
+        assert (task["records"], task["gaps"], bool(task["warnings"])) == expected, (name, task)
         assert ("the keys of table public.t" in offset(worker, name).get("vltava_gaps", "")) == bool(count)
 
 
@@ -265,11 +266,11 @@ def test_the_command_acknowledges_gaps(make_worker, cluster, database, kind):
         worker = make_worker(PLAIN_JSON | group_settings(name), DistributedWorker).start()
     else:
         worker = make_worker(PLAIN_JSON).start()
-    source.sql(f"{PLAIN}; INSERT INTO t VALUES (1); CREATE TABLE u (n numeric(1))")
-    reconfigure(worker, source, name, {"event.converting.failure.handling.mode": "warn"})
+    source.sql(f"{PLAIN}; INSERT INTO t VALUES (1)")
+    reconfigure(worker, source, name, {})
     wait_for_offset(worker, name)
     for is_stopped in (False, True):
-        source.sql("INSERT INTO u VALUES ('NaN')")
+        source.sql("CREATE TABLE u (id int PRIMARY KEY); INSERT INTO u VALUES (1); DROP TABLE u")
         expect_gaps(worker, name, 1)
         if is_stopped:
             switch(worker, name, "stop")

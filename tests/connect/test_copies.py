@@ -99,15 +99,17 @@ def test_the_manuals_example_stays_equal_through_kills_and_migrations(make_worke
         ALTER TABLE customers ALTER note SET STORAGE EXTERNAL;
         INSERT INTO customers SELECT g, 'name', g, repeat(md5(g::text), 100) FROM generate_series(1, 300) g""")
     login = {"database.port": source.port, "database.dbname": source.name, "database.user": "connect"}
+    target = {"connection.url": copy.url, "connection.password": PASSWORD}
     connectors = [
         example("change-capture.md", "shop") | login | {"database.password": PASSWORD},
-        example("connect-postgres.md", "customers-copy") | {"connection.url": copy.url, "connection.password": PASSWORD},
+        example("connect-postgres.md", "customers-copy") | target,
     ]
     worker = make_worker(SHORT_SESSION).start(*connectors)
     expect_equal(worker, source, copy, "customers-copy", "customers")
     for step, migration in enumerate(MIGRATIONS, 1):
         source.sql(f"""{migration}; INSERT INTO customers (id) VALUES ({step * 1000});
-            UPDATE customers SET balance = balance + 1 WHERE id % 3 = 0; DELETE FROM customers WHERE abs(id) % 17 = {step};
+            UPDATE customers SET balance = balance + 1 WHERE id % 3 = 0;
+            DELETE FROM customers WHERE abs(id) % 17 = {step};
             UPDATE customers SET id = id + {step * 1_000_000} WHERE id % 19 = {step}""")
         if step % 3 == 0:
             worker.kill()
@@ -259,7 +261,8 @@ def test_records_are_inserted_once_unless_their_offsets_are_moved(make_worker, c
         assert worker.call(method, f"/connectors/{settings['name']}/offsets", body)[0] == 200
         switch(worker, settings["name"], "resume")
 
-    settings, rows = sink(database, name, auto_create=True), f"SELECT string_agg(n::text, '' ORDER BY n) FROM {name}_copy"
+    settings = sink(database, name, auto_create=True)
+    rows = f"SELECT string_agg(n::text, '' ORDER BY n) FROM {name}_copy"
     send(1)
     worker = make_worker(PLAIN_JSON | SHORT_SESSION).start(settings)
     expect_rows(database, rows, "1")
