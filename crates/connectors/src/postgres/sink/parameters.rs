@@ -103,6 +103,10 @@ impl Rules {
                 let configured = Meaning::Instant.counted_in(self.nanos_per_epoch_unit);
                 self.count(count, TimeType::of(cell.schema).unwrap_or(configured), scalar)
             }
+            // A string for an array is its literal, and not one element.
+            None if shape == Shape::Array && matches!(*cell.value, Value::String(_)) => {
+                self.value(&cell.value, cell.schema, shape, scalar)
+            }
             None => {
                 let converted = logical::convert(&cell.value, cell.schema, &column.type_name)?;
                 let converted = converted.or_else(|| unknown_type_text(cell, column));
