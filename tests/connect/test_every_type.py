@@ -201,8 +201,9 @@ def printed(kind, column, created_type, is_captured):
               "HAVING {0} IS NOT NULL)"
         many = f"CASE WHEN {column} IS NOT NULL THEN ARRAY(SELECT {one.format('e')} FROM unnest({column}) e) END"
         return f"({many if kind.endswith('[]') else one.format(column)})::text"
-    if kind.startswith("bit(1)") and created_type.startswith("boolean"):
-        return f"{column}::{created_type.replace('boolean', 'int')}::text"
+    if kind.startswith("bit(1)") and is_captured and not created_type.startswith("bit"):
+        array = kind.removeprefix("bit(1)")
+        return f"{column}::boolean{array}::int{array}::text"
     return f"{column}::text::{kind}::text"
 
 
