@@ -64,7 +64,7 @@ pub(crate) struct CatalogColumn {
 /// What the stored offset says about earlier runs.
 pub(crate) enum Past {
     None,
-    /// The offset has no memory. It may have the OIDs of the captured tables.
+    /// The offset has no memory. It may have the OIDs of the tables that are not newly captured.
     Unrecorded(Option<BTreeSet<u32>>),
     Recorded {
         encoded: Arc<str>,

@@ -81,7 +81,7 @@ impl Request {
         let mut opening =
             Opening { options: &options, database: &database, waits: &waits, sql: &mut sql, server_version };
         let (mut plan, (opened, snapshot), watchdog) = if policy.snapshot_mode == SnapshotMode::InitialOnly {
-            withholding::start(opening.sql, &options.withholding, stored.as_ref(), None).await?;
+            withholding::start(opening.sql, &options, stored.as_ref(), None).await?;
             let plan = Plan::without_slot(stored);
             let opened = opening.without_slot(&plan, batch).await?;
             (plan, opened, None)
@@ -91,8 +91,7 @@ impl Request {
                 Decision::Run(plan) => plan,
                 Decision::Record(offset) => return Ok(Started::Lost(Box::new(offset))),
             };
-            withholding::start(opening.sql, &options.withholding, stored.as_ref(), plan.offset.history.as_ref())
-                .await?;
+            withholding::start(opening.sql, &options, stored.as_ref(), plan.offset.history.as_ref()).await?;
             plan.offset.signals.extend(signals);
             let opened = opening.with_slot(&plan, replication, slot, batch).await?;
             (plan, opened, Some(start_watchdog(database.endpoint.connect(Protocol::Sql).await?)))

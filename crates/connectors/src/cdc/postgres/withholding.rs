@@ -9,6 +9,7 @@ use super::connection::Connection;
 use crate::cdc::machine::offset::Offset;
 use crate::cdc::machine::position::History;
 use crate::cdc::records::definition::Definition;
+use crate::cdc::records::options::Options;
 use crate::cdc::withholding::rules::Treatment;
 use crate::cdc::withholding::{CatalogTable, Past, Withholding};
 
@@ -20,23 +21,26 @@ struct Schema {
 /// Fails if a rule has never matched. `history` is the server's, if the run reads its log.
 pub(crate) async fn start(
     connection: &mut Connection,
-    withholding: &Withholding,
+    options: &Options,
     stored: Option<&Offset>,
     history: Option<&History>,
 ) -> anyhow::Result<()> {
+    let withholding = &options.withholding;
     if withholding.rules.is_empty() {
         return Ok(());
     }
+    let tables = tables(connection, withholding, "true").await?;
+    let ignored = tables.iter().filter(|table| !options.may_capture(&table.name)).map(|table| table.oid);
     let past = stored.map_or(Past::None, |stored| match stored.withheld.clone() {
         Some(encoded) => {
             let is_same_database = stored.history.as_ref().zip(history).is_none_or(|(a, b)| a.database == b.database);
             Past::Recorded { encoded, is_same_database }
         }
-        None => Past::Unrecorded(stored.tables().map(|tables| tables.by_id.keys().copied().collect())),
+        None => Past::Unrecorded(stored.tables().map(|known| known.by_id.keys().copied().chain(ignored).collect())),
     });
     let schemas: Vec<Schema> = connection.query("SELECT nspname AS name FROM pg_namespace").await?;
     let schemas: Vec<_> = schemas.into_iter().map(|schema| schema.name).collect();
-    Ok(withholding.start(&past, &schemas, &tables(connection, withholding, "true").await?)?)
+    Ok(withholding.start(&past, &schemas, &tables)?)
 }
 
 /// Must precede the use of all tables that the connection's transaction sees.
