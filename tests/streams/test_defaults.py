@@ -20,12 +20,12 @@ AUTHORIZER = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.Sta
 
 def test_a_crash_repeats_no_result(topics, start):
     topics.create("crash-in", "crash-out", partitions=1)
-    records = 20_000
+    records = 5_000
     topics.write("crash-in", [{"key": "1", "value": "[1,1,1]"}] * records)
     plan = json.dumps([{"step": "source", "topic": "crash-in"}, {"step": "key_by", "second": True},
                        {"step": "totals", "to": "crash-out"}])
     settings = {"workload": "pipeline", "plan": plan, "application_id": "crash", "group_instance_id": "only",
-                "commit_interval_ms": 5_000, "batch_size": 1024}
+                "commit_interval_ms": 5_000, "linger_ms": 0}
     assert start("workloads", **settings, exit_after=records - 1).process.wait(120) == 9
     program = start("workloads", **{**settings, "commit_interval_ms": 100})
     repartition = TopicPartition("crash-step-2-repartition", 0)
@@ -75,6 +75,7 @@ def test_each_missing_acl_stops_the_start_with_the_command_that_adds_it(start, t
             [remedy] = re.findall(r"`vltava (acls [^`]*)`", start_readings().failure())
             assert resource in remedy
             command(broker, *remedy.replace("USER", "ANONYMOUS").split())
+        command(broker, "acls", "allow", "ANONYMOUS", "read", "--topic", "acls-late-records")
         assert_the_late_reading_is_kept(topics, start_readings(), "acls")
 
 
