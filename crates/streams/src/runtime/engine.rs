@@ -32,8 +32,10 @@ const TICK: Duration = Duration::from_millis(100);
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// Bounds the changelog that a restart after a crash must read.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(30);
-/// The number of records between two checks of the cache size.
+/// The number of records between two checks of the commit interval and the cache size.
 const RECORDS_PER_CHECK: u64 = 32;
+/// A commit that is this late does not wait for the next check.
+const MAX_COMMIT_DELAY: Duration = Duration::from_secs(1);
 /// The time limit for requests that processing does not depend on.
 const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How soon a change of a topic's limits is noticed.
@@ -313,7 +315,7 @@ impl Engine {
                 }
                 // A few slow records must not outlast the transaction's timeout.
                 if self.metrics.processed_records.is_multiple_of(RECORDS_PER_CHECK)
-                    || self.next_commit <= Instant::now()
+                    || self.next_commit + MAX_COMMIT_DELAY <= Instant::now()
                 {
                     self.commit_if_due().await?;
                 }
