@@ -149,7 +149,7 @@ impl Engine {
         let timeout = match self.phase {
             Phase::Closed if self.assignment.is_empty() => TICK,
             Phase::Running if self.query.is_none() => {
-                self.next_commit.saturating_duration_since(Instant::now()).clamp(TICK / 10, TICK)
+                self.commit_due_at().saturating_duration_since(Instant::now()).clamp(TICK / 10, TICK)
             }
             _ => Duration::ZERO,
         };
@@ -315,7 +315,7 @@ impl Engine {
                 }
                 // A few slow records must not outlast the transaction's timeout.
                 if self.metrics.processed_records.is_multiple_of(RECORDS_PER_CHECK)
-                    || self.next_commit + MAX_COMMIT_DELAY <= Instant::now()
+                    || self.commit_due_at() + MAX_COMMIT_DELAY <= Instant::now()
                 {
                     self.commit_if_due().await?;
                 }
@@ -381,10 +381,14 @@ impl Engine {
         Ok(())
     }
 
+    fn commit_due_at(&self) -> Instant {
+        self.next_commit + self.writer.as_ref().map_or(Duration::ZERO, Writer::commit_delay)
+    }
+
     async fn commit_if_due(&mut self) -> Result<()> {
         let now = Instant::now();
         let needs_checkpoint = self.next_checkpoint <= now || self.is_cache_full();
-        if needs_checkpoint || self.next_commit <= now {
+        if needs_checkpoint || self.commit_due_at() <= now {
             Box::pin(self.commit()).await?;
         }
         if needs_checkpoint {

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
+use tokio::time::Instant;
 use vltava_client::{
     Consumer, ProduceError, Producer, ProducerRecord, RecordMetadata, TransactionError, TransactionFailure,
-    TransactionalProducer,
+    TransactionVersion, TransactionalProducer,
 };
 use vltava_types::{ErrorCode, Uuid};
 
@@ -19,6 +21,26 @@ pub(super) struct Writer {
     guarantee: Guarantee,
     /// The first failure of each topic that was written.
     failures: BTreeMap<String, Arc<OnceLock<ProduceError>>>,
+    /// Present under version 1 of the transaction protocol.
+    waits: Option<Waits>,
+}
+
+/// Under version 1 of the protocol, a transaction's first write to each partition waits for the coordinator. These waits
+/// extend the commit interval. Otherwise they would use it up, and each transaction would hold only a few records.
+struct Waits {
+    total: Duration,
+    /// Leaves most of the transaction's timeout to the commit.
+    limit: Duration,
+}
+
+impl Waits {
+    fn new(commit_interval: Duration, transaction_timeout: Duration) -> Self {
+        Self { total: Duration::ZERO, limit: transaction_timeout.saturating_sub(commit_interval) / 4 }
+    }
+
+    fn add(&mut self, wait: Duration) {
+        self.total = (self.total + wait).min(self.limit);
+    }
 }
 
 enum Guarantee {
@@ -40,11 +62,18 @@ impl Writer {
         let (settings, security) = (config.producer.clone(), config.security.clone());
         let Some(mut transaction) = config.transaction.clone() else {
             let producer = Producer::with_security(settings, security).discard_on_drop();
-            return Ok(Self { guarantee: Guarantee::AtLeastOnce(producer), failures: BTreeMap::new() });
+            return Ok(Self { guarantee: Guarantee::AtLeastOnce(producer), failures: BTreeMap::new(), waits: None });
         };
         transaction.transactional_id = format!("{}-{instance_id}", transaction.transactional_id);
+        let waits = Waits::new(config.commit_interval, transaction.timeout);
         let producer = TransactionalProducer::init_with_security(settings, transaction, security).await?;
-        Ok(Self { guarantee: Guarantee::ExactlyOnce(Box::new(producer)), failures: BTreeMap::new() })
+        let waits = (producer.version() == TransactionVersion::V1).then_some(waits);
+        Ok(Self { guarantee: Guarantee::ExactlyOnce(Box::new(producer)), failures: BTreeMap::new(), waits })
+    }
+
+    /// How much later than the commit interval the next commit is due.
+    pub(super) fn commit_delay(&self) -> Duration {
+        self.waits.as_ref().map_or(Duration::ZERO, |waits| waits.total)
     }
 
     /// Queues a record.
@@ -66,6 +95,7 @@ impl Writer {
             Ok(written) => on_written(&written),
             Err(cause) => _ = reported.set(cause),
         };
+        let timed = self.waits.as_mut().map(|waits| (waits, Instant::now()));
         let sent = match &mut self.guarantee {
             Guarantee::AtLeastOnce(producer) => producer.produce(record, report).await,
             Guarantee::ExactlyOnce(producer) => match producer.produce(record, report).await {
@@ -77,6 +107,9 @@ impl Writer {
                 Err(error) => return Err(error.into()),
             },
         };
+        if let Some((waits, began)) = timed {
+            waits.add(began.elapsed());
+        }
         let Err(cause) = sent else { return Ok(()) };
         // A transaction repeats the failure of an earlier record, which may be of another topic.
         self.check()?;
@@ -95,6 +128,9 @@ impl Writer {
 
     /// Commits the input offsets with, or after, all records so far.
     pub(super) async fn commit(&mut self, consumer: &mut Consumer, offsets: Commits) -> Result<()> {
+        if let Some(waits) = &mut self.waits {
+            waits.total = Duration::ZERO;
+        }
         if let Guarantee::ExactlyOnce(producer) = &mut self.guarantee {
             // The offsets fence a member that has lost its partitions, so every transaction has some.
             assert!(!offsets.is_empty(), "a task that has written has read");
@@ -155,4 +191,19 @@ pub(super) fn with_remedy(error: Error, config: &Config) -> Error {
         _ => return cause.into(),
     };
     Error::ExactlyOnce { cause, remedy }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waits_delay_a_commit_only_within_the_transaction_timeout() {
+        let mut waits = Waits::new(Duration::from_secs(2), Duration::from_secs(10));
+        let totals = [500, 700, 5_000].map(|wait| {
+            waits.add(Duration::from_millis(wait));
+            waits.total.as_millis()
+        });
+        assert_eq!(totals, [500, 1_200, 2_000]);
+    }
 }
