@@ -177,6 +177,7 @@ def test_a_capture_whose_topic_had_records_stops_at_a_truncation(make_worker, cl
 
 def test_only_the_topics_of_unique_keys_are_compacted(make_worker, cluster, source, name):
     source.sql(f"""{TABLE}; CREATE TABLE keyless AS TABLE t; CREATE TABLE shared AS TABLE t;
+        ALTER TABLE keyless REPLICA IDENTITY FULL; ALTER TABLE shared REPLICA IDENTITY FULL;
         CREATE TABLE outbox (id int PRIMARY KEY, aggregatetype text, aggregateid text, payload text);
         INSERT INTO outbox VALUES (1, '{name}', 'a', 'b')""")
     settings = {

@@ -220,7 +220,9 @@ impl Connector {
             match notice {
                 Notice::Gap(text) => self.gaps.push(text),
                 Notice::Warning(text) => self.warnings.push(text),
-                Notice::Progress(text) => self.rereads.extend(self.reread.filter(|_| text.contains("incremental"))),
+                Notice::Progress(text) => {
+                    self.rereads.extend(self.reread.filter(|_| text.contains("incremental snapshot of")))
+                }
                 // The model's keys keep their bytes.
                 Notice::KeyConverted(..) => {}
                 Notice::Repaired => unreachable!("every table of the model can be read again"),
