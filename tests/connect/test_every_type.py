@@ -347,3 +347,15 @@ def test_polling_asks_for_the_zone_of_the_servers_local_times(worker, database, 
     expect_failure(worker, name, "db.timezone=America/New_York")
     assert worker.call("PUT", f"/connectors/{name}/config", settings | {"db.timezone": "America/New_York"})[0] == 200
     wait_for("the row", lambda: worker.task(name).get("records"), TIMEOUT)
+
+
+@pytest.mark.long
+def test_polling_with_an_offset_goes_on_east_of_its_zone(worker, database, name):
+    origin = database.create(name)
+    origin.sql(f"""ALTER DATABASE {origin.name} SET timezone = 'Asia/Tokyo';
+        CREATE TABLE t (id int, at timestamp NOT NULL); INSERT INTO t VALUES (1, now() - interval '1 day')""")
+    worker.create(source(origin, "t", name=name, topic_prefix=name, mode="timestamp", timestamp_column_name="at"))
+    wait_for_records(worker, name, 1)
+    origin.sql("INSERT INTO t VALUES (2, now() AT TIME ZONE 'Asia/Tokyo')")
+    wait_for("advice", lambda: "db.timezone=Asia/Tokyo" in str(worker.task(name)), TIMEOUT)
+    assert worker.task(name)["state"] == "RUNNING"

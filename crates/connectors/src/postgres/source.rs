@@ -16,7 +16,7 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use tokio::time::{Instant, sleep_until};
 use tokio_postgres::Client;
 use tokio_postgres::types::Type as Sql;
@@ -296,9 +296,9 @@ impl Reader {
         }
         let after = self.start(client, &table, &order, batch).await?;
         if !self.has_chosen_zone
-            && let Some(problem) = blind_spots::other_zone(client, &table, &order, after, &described).await?
+            && let Some(warning) = blind_spots::other_zone(client, &table, &order, after, &described).await?
         {
-            bail!(problem);
+            self.state(&table).once(warning, |warning| batch.warn(warning));
         }
         let horizon = self.horizon(client, &table, &order, after, batch).await?;
         if let (Some(id), Some(identity)) = (order.only_id(), &mut identity) {

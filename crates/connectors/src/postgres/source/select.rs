@@ -181,7 +181,7 @@ impl Order {
         let start = timestamp_literal(after.timestamp_micros.unwrap_or(NEGATIVE_INFINITY_MICROS));
         Some(format!(
             "SELECT 1 FROM {relation} s WHERE {timestamp} > {start} HAVING max({timestamp})::timestamp \
-             BETWEEN (now() - interval '15 minutes') AT TIME ZONE $1 AND (now() + interval '1 minute') AT TIME ZONE $1"
+             BETWEEN timezone($1, now() - interval '15 minutes') AND timezone($1, now() + interval '1 minute')"
         ))
     }
 
