@@ -134,3 +134,32 @@ def test_an_unknown_rule_is_refused(worker, database):
     for setting in ("column.blacklist", "column.hide", "Column.Mask.With.3.Chars", "table.blacklist"):
         status, body = worker.call("PUT", "/connectors/a/config", capture(database, "a", {setting: "public.t.ssn"}))
         assert status == 400 and setting in body["message"], body
+
+
+@pytest.mark.long
+def test_a_number_that_cannot_be_truncated_stops_the_task(worker, cluster, source, name):
+    source.sql("""CREATE TABLE t (id uuid PRIMARY KEY, card bigint, pin numeric(9), note text);
+        INSERT INTO t VALUES (gen_random_uuid(), 1, 2, repeat('a', 41))""")
+    for column in ("card", "pin"):
+        reconfigure(worker, source, name, {"column.truncate.to.4.chars": f"public.t.{column}"})
+        expect_failure(worker, name, f"column public.t.{column} is neither text nor bytes")
+    assert read(cluster, name) == {}
+    # A limit on the size of every column hides none.
+    reconfigure(worker, source, name, {"column.truncate.to.40.chars": "public.t.*"})
+    catch_up(worker, source, name)
+    assert list(notes(cluster, name).values()) == ["a" * 40]
+
+
+@pytest.mark.long
+def test_a_column_that_replaces_a_listed_one_stops_the_task(worker, cluster, source, name):
+    source.sql("CREATE TABLE t (id int PRIMARY KEY, note text, next text); INSERT INTO t VALUES (1, 'a', 'a')")
+    listed = "public.t.id,public.t.note"
+    reconfigure(worker, source, name, {"column.include.list": listed})
+    catch_up(worker, source, name)
+    stop(worker, source, name)
+    source.sql("ALTER TABLE t DROP note; ALTER TABLE t RENAME next TO note; INSERT INTO t VALUES (2, 'b')")
+    switch(worker, name, "resume")
+    expect_failure(worker, name, "add the pattern (public.t.note)")
+    reconfigure(worker, source, name, {"column.include.list": f"{listed},(public.t.note)"})
+    catch_up(worker, source, name)
+    assert notes(cluster, name) == {1: "a", 2: "b"}

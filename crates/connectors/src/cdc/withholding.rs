@@ -80,6 +80,14 @@ pub(crate) enum StartError {
     Unmatched(#[from] UnmatchedRule),
 }
 
+/// Either choice could be wrong: to publish a withheld column, or to leave out the replacement of a captured one.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "column {0} is in column.include.list, which left it out under an earlier name; to capture it, add the pattern \
+     ({0}) to the list, with the parentheses; to withhold it, remove it from the list"
+)]
+pub(crate) struct RenamedIntoList(String);
+
 impl Withholding {
     pub(crate) fn new(rules: Rules) -> Self {
         Self { rules, state: Mutex::default() }
@@ -102,10 +110,13 @@ impl Withholding {
     }
 
     /// Takes the whole catalog. Returns a warning for each table and column that only the memory withholds.
-    pub(crate) fn survey(&self, tables: &[CatalogTable]) -> Vec<String> {
+    pub(crate) fn survey(&self, tables: &[CatalogTable]) -> Result<Vec<String>, RenamedIntoList> {
         let mut state = self.state();
         state.observe(&self.rules, tables);
-        tables.iter().flat_map(|table| state.memory.explain(&self.rules, table)).collect()
+        if let Some(column) = tables.iter().find_map(|table| state.memory.renamed_into_list(&self.rules, table)) {
+            return Err(RenamedIntoList(column));
+        }
+        Ok(tables.iter().flat_map(|table| state.memory.explain(&self.rules, table)).collect())
     }
 
     /// `existing` are the tables of a survey at `position`. The stream never returns to a change before `committed`.
@@ -155,6 +166,13 @@ impl Withholding {
     /// For a column as the last survey has shown it.
     pub(crate) fn captures_column(&self, oid: u32, table: &TableName, number: i16, name: &str) -> bool {
         self.state().memory.table(oid).treatment(&self.rules, table, Some(number), name).is_captured()
+    }
+
+    /// Whether one pattern withholds or masks every column of a table, whatever its name.
+    pub(crate) fn covers_all_columns(&self, oid: u32, table: &TableName) -> bool {
+        // No column can have this name.
+        let covers = |table| self.rules.treatment(table, "\0") != Treatment::Published;
+        self.state().memory.table(oid).names.iter().chain([table]).any(covers)
     }
 
     /// The memory, as the offset has it.

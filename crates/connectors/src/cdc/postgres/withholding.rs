@@ -51,7 +51,7 @@ pub(crate) async fn survey(
 ) -> anyhow::Result<()> {
     if !withholding.rules.is_empty() {
         let tables = tables(connection, withholding, "true").await?;
-        withholding.survey(&tables).into_iter().for_each(|warning| batch.warn(warning));
+        withholding.survey(&tables)?.into_iter().for_each(|warning| batch.warn(warning));
     }
     Ok(())
 }

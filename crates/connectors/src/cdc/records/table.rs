@@ -16,8 +16,10 @@ use super::source_type;
 use crate::cdc::values::defaults::default;
 use crate::cdc::values::schemas::fill;
 use crate::cdc::values::temporal::Temporal;
-use crate::cdc::values::types::Codec;
+use crate::cdc::values::types::{Codec, UUID};
 use crate::cdc::withholding::rules::{Mask, Treatment};
+
+const UUID_CHARACTERS: usize = 36;
 
 const PAST_PLACEHOLDER: &str = "That helps only later changes. To pass this one, list the column in \
     column.exclude.list, set decimal.handling.mode=string for decimals, or set \
@@ -98,6 +100,15 @@ impl Table {
             match Member::new(&definition, position, column.treatment.mask(), options) {
                 Some(Member { mask: Some(Mask::Asterisks(_)), schema, .. }) if schema.kind != Type::String => {
                     bail!("column {name}.{} is not text, and cannot be masked; use column.exclude.list", column.name)
+                }
+                Some(Member { mask: Some(Mask::Truncate(_)), schema, .. })
+                    if !can_truncate(&schema) && !options.withholding.covers_all_columns(definition.oid, name) =>
+                {
+                    bail!(
+                        "column {name}.{} is neither text nor bytes, and cannot be truncated; list it in \
+                         column.exclude.list, or change the rule that matches it",
+                        column.name
+                    )
                 }
                 Some(member) => members.push(member.with_source_type(&definition, options)),
                 None if options.modes.omits_unknown() => {}
@@ -350,8 +361,12 @@ fn ensure_key_is_not_withheld(
         ),
         Treatment::Omitted => false,
         Treatment::Masked(Mask::Truncate(length)) => members.iter().any(|member| {
-            let fits = matches!(member.codec, Codec::Characters(longest) if longest <= length);
-            member.position == position && !fits && matches!(member.schema.kind, Type::String | Type::Bytes)
+            let fits = match member.codec {
+                Codec::Characters(longest) => longest <= length,
+                Codec::Text(Some(UUID)) => UUID_CHARACTERS <= length,
+                _ => false,
+            };
+            member.position == position && !fits && can_truncate(&member.schema)
         }),
         Treatment::Excluded | Treatment::Unidentified | Treatment::Masked(Mask::Asterisks(_)) => true,
     };
@@ -459,6 +474,10 @@ impl Member {
         }
         Self { schema: Arc::new(source_type::describe(Schema::clone(&self.schema), column, &definition.types)), ..self }
     }
+}
+
+fn can_truncate(schema: &Schema) -> bool {
+    matches!(schema.kind, Type::String | Type::Bytes) && !schema.is_named(Schema::DECIMAL)
 }
 
 fn truncate(value: Value, length: usize) -> Value {

@@ -136,6 +136,20 @@ impl Memory {
         has_changed
     }
 
+    /// A column that the include list left out, and that has since taken a name which the list spells out.
+    pub(super) fn renamed_into_list(&self, rules: &Rules, table: &CatalogTable) -> Option<String> {
+        let known = self.tables.get(&table.oid)?;
+        if !self.captures(rules, table.oid, &table.name) {
+            return None;
+        }
+        let is_omitted = |(number, name): &(i16, &str)| {
+            known.columns.get(number).is_some_and(|column| column.is_omitted)
+                && known.treatment(rules, &table.name, Some(*number), name) == Treatment::Omitted
+        };
+        let mut omitted = table.live_columns().filter(is_omitted).map(|(_, name)| format!("{}.{name}", table.name));
+        omitted.find(|name| rules.spell_out(Level::Column, name))
+    }
+
     /// Warns of what the rules would let pass under its present name.
     pub(super) fn explain(&self, rules: &Rules, table: &CatalogTable) -> Vec<String> {
         const OMITTED: &str = "because the include list left it out under an earlier name; to capture it, add another \
@@ -223,7 +237,7 @@ impl Memory {
             }
             let checksum = crc32c::crc32c(name.to_string().as_bytes());
             if !self.omitted.contains(oid)
-                || rules.spell_out(name)
+                || rules.spell_out(Level::Table, &name.to_string())
                 || self.included.values().any(|other| *other == checksum)
                 || self.is_newly_included(rules, Level::Schema, &name.schema)
                 || self.is_newly_included(rules, Level::Table, &name.to_string())

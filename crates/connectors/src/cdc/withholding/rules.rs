@@ -123,12 +123,9 @@ impl Rules {
         self.including.iter().any(|rule| rule.level == level)
     }
 
-    /// Whether `table.include.list` has this very name, and not only a pattern for it.
-    pub(super) fn spell_out(&self, table: &TableName) -> bool {
-        let name = table.to_string();
-        self.including
-            .iter()
-            .any(|it| it.level == Level::Table && it.text.replace('\\', "").eq_ignore_ascii_case(&name))
+    /// Whether an include list has this very name, and not only a pattern for it.
+    pub(super) fn spell_out(&self, level: Level, name: &str) -> bool {
+        self.including.iter().any(|it| it.level == level && it.text.replace('\\', "").eq_ignore_ascii_case(name))
     }
 
     fn admit(&self, level: Level, name: &str) -> bool {
