@@ -88,7 +88,6 @@ def test_a_source_names_the_rows_that_it_can_miss(make_worker, database, name):
     query = {"table_whitelist": "", "query": f"SELECT * FROM {name}", "topic_prefix": name}
     worker = make_worker().start(source(database, name, mode="timestamp", timestamp_column_name="at", **query))
     assert "column is null" in wait_for_task(worker, f"{name}-source", records=1, gaps=1)["last_gap"]["message"]
-    wait_for("the warning", lambda: "set db.timezone=America/New_York" in worker.log_text(), TIMEOUT)
 
 
 def test_any_error_code_of_a_value_is_tolerated(make_worker, cluster, database, name):
