@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from change_tables import debezium_sink, unwrap
 from changes import PLAIN_JSON, capture, catch_up, expect_failure, switch, wait_for_offset
-from confluent_kafka import Producer, TopicPartition
+from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource
 from database import PASSWORD
 from records import wait_for_commit, write_pairs
@@ -93,6 +93,17 @@ def reconfigure(worker, settings):
     assert worker.call("PUT", f"/connectors/{settings['name']}/config", settings)[0] == 200
 
 
+def router(topic):
+    settings = {"type": "org.apache.kafka.connect.transforms.RegexRouter", "regex": ".*public.*", "replacement": topic}
+    return {"transforms": "r"} | {f"transforms.r.{name}": value for name, value in settings.items()}
+
+
+def expire(cluster, topic, offset):
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+    for deleted in admin.delete_records([TopicPartition(topic, 0, offset)]).values():
+        deleted.result(TIMEOUT)
+
+
 def test_the_manuals_example_stays_equal_through_kills_and_migrations(make_worker, source, copy):
     source.sql("""CREATE TABLE orders (id int PRIMARY KEY);
         CREATE TABLE customers (id int PRIMARY KEY, name text, balance int DEFAULT 1, note text);
@@ -164,6 +175,78 @@ def test_an_archive_loses_no_row_until_its_user_has_chosen(make_worker, source, 
     expect_rows(copy, "SELECT id FROM t", "0")
 
 
+@pytest.mark.long(except_ids=["topics"])
+@pytest.mark.parametrize("case", ["topics", "router"])
+def test_a_shared_target_is_not_emptied(make_worker, cluster, database, case):
+    name = f"not_emptied_{case}"
+    source, copy = database.create(name), database.create(f"{name}_copy")
+    source.sql(f"{TABLE}; CREATE TABLE u (LIKE t INCLUDING ALL); INSERT INTO u VALUES (100)")
+    create_topic(cluster, topic := f"{name}.public.t")
+    worker = make_worker().start(capture(source, name, router(topic) if case == "router" else {}))
+    wait_for_offset(worker, name)
+    topics = topic if case == "router" else f"{topic},{name}.public.u"
+    worker.create(default_sink(copy, topics, f"{name}_sink") | {"truncate.enabled": "true"})
+    expect_rows(copy, "SELECT count(*) FROM t", "10")
+    expire(cluster, topic, 5)
+    source.sql("INSERT INTO u VALUES (101); TRUNCATE t")
+    expect_failure(worker, f"{name}_sink", "others fill the same target")
+    assert copy.sql("SELECT count(*) FROM t WHERE id <= 100") == "10"
+
+
+def test_a_reread_removes_no_versions_from_a_history(make_worker, source, copy, name):
+    source.sql(TABLE)
+    settings = default_sink(copy, f"{name}.public.t", f"{name}_sink")
+    settings |= {"primary.key.mode": "record_value", "primary.key.fields": "id,n"}
+    worker = make_worker().start(capture(source, name), settings)
+    expect_rows(copy, "SELECT count(*) FROM t", "9")
+    source.sql("UPDATE t SET n = 0")
+    expect_rows(copy, "SELECT count(*) FROM t", "18")
+    reread(worker, source, name)
+    expect_failure(worker, settings["name"], "may be a history", "truncate.enabled=false")
+    assert copy.sql("SELECT count(*) FROM t") == "18"
+
+
+@pytest.mark.long
+def test_a_reread_that_cannot_find_its_topic_is_a_gap(make_worker, source, name):
+    source.sql(TABLE)
+    predicate = {
+        "transforms.r.predicate": "p",
+        "transforms.r.negate": "true",
+        "predicates": "p",
+        "predicates.p.type": "org.apache.kafka.connect.transforms.predicates.RecordIsTombstone",
+    }
+    worker = make_worker().start(capture(source, name, router(name) | predicate))
+    wait_for_offset(worker, name)
+    reread(worker, source, name)
+    assert "may keep rows" in wait_for("the gap", lambda: worker.task(name).get("last_gap"), TIMEOUT)["message"]
+
+
+@pytest.mark.long
+def test_a_marker_among_rows_outlasts_compaction_and_has_a_readable_key(make_worker, cluster, source, copy, name):
+    source.sql(TABLE)
+    numbers = {"key.converter": "org.apache.kafka.connect.converters.IntegerConverter"}
+    extraction = {
+        "transforms": "unwrap,id",
+        "transforms.unwrap.delete.tombstone.handling.mode": "delete-to-tombstone",
+        "transforms.id.type": "org.apache.kafka.connect.transforms.ExtractField$Key",
+        "transforms.id.field": "id",
+    }
+    topic = f"{name}.public.t"
+    settings = default_sink(copy, topic, f"{name}_sink") | numbers | {"primary.key.fields": "id"}
+    make_worker().start(capture(source, name, unwrap() | numbers | extraction), settings)
+    expect_rows(copy, "SELECT count(*) FROM t", "9")
+    source.sql("TRUNCATE t; INSERT INTO t VALUES (1)")
+    expect_rows(copy, "TABLE t", "1|")
+    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": name})
+    consumer.assign([TopicPartition(topic, 0, 9)])
+    marker = consumer.poll(TIMEOUT)
+    consumer.close()
+    assert (marker.key(), marker.value()) == (b"\x80\0\0\0", None)
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+    (described,) = admin.describe_configs([ConfigResource("topic", topic)]).values()
+    assert described.result(TIMEOUT)["delete.retention.ms"].value == str(36_500 * 86_400_000)
+
+
 def test_a_capture_whose_topic_had_records_stops_at_a_truncation(make_worker, cluster, source, name):
     source.sql(TABLE)
     write_pairs(cluster, f"{name}.public.t", [(b"{}", None)])
@@ -203,21 +286,25 @@ def test_only_the_topics_of_unique_keys_are_compacted(make_worker, cluster, sour
     assert [configs(topic)[0] for topic in others] == ["delete"] * 3
 
 
-def test_a_sink_that_has_missed_the_beginning_stops_until_a_reread(make_worker, cluster, source, copy, name):
+@pytest.mark.long(except_ids=["some"])
+@pytest.mark.parametrize("first", [5, 9], ids=["some", "all"])
+def test_a_sink_that_has_missed_the_beginning_stops_until_a_reread(make_worker, cluster, database, first):
+    name = f"missed_beginning_{first}"
+    source, copy = database.create(name), database.create(f"{name}_copy")
     source.sql(TABLE)
     create_topic(cluster, topic := f"{name}.public.t")
     worker = make_worker().start(capture(source, name))
     wait_for_offset(worker, name)
-    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
-    for deleted in admin.delete_records([TopicPartition(topic, 0, 5)]).values():
-        deleted.result(TIMEOUT)
+    expire(cluster, topic, first)
     worker.create(default_sink(copy, topic, late := f"{name}_sink"))
     expect_failure(worker, late, "before the sink read them", "vltava connect snapshot")
     reread(worker, source, name)
     worker.call("POST", f"/connectors/{late}/tasks/0/restart")
     expect_rows(copy, "SELECT count(*) FROM t", "9")
 
-    # The topic does not show who wrote the first rows.
+    # The topic no longer shows who wrote the reread's first rows.
+    wait_for_commit(worker, late, 19)
+    expire(cluster, topic, 12)
     source.sql("TRUNCATE t; INSERT INTO t VALUES (1)")
     expect_failure(worker, late, "cannot tell which", "truncate.enabled=true")
     reconfigure(worker, default_sink(copy, topic, late) | {"truncate.enabled": "true"})

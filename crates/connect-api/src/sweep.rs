@@ -91,10 +91,10 @@ impl Marker {
         key.iter().copied().chain((0..PADDING_BYTES / 2).flat_map(pair)).collect()
     }
 
-    /// The key without the bytes that [`Marker::pad`] has added.
+    /// The key without the bytes that [`Marker::pad`] has added. A binary number has none.
     #[must_use]
     pub fn unpad(key: &Bytes) -> Bytes {
-        key.slice(..key.len().saturating_sub(PADDING_BYTES))
+        key.slice(..key.len().checked_sub(PADDING_BYTES).unwrap_or(key.len()))
     }
 }
 

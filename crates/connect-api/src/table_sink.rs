@@ -15,6 +15,9 @@ pub trait TableSink: Send {
     /// `None` unless it keeps one row for each key.
     fn removals(&self) -> Option<Removals>;
 
+    /// Whether its class is meant for captured rows.
+    fn expects_changes(&self) -> bool;
+
     /// The offsets that the destination has stored for this connector. From now on, each put stores its own. The inner
     /// error says why they cannot be stored.
     fn open_offsets(&mut self) -> BoxFuture<'_, anyhow::Result<Result<Vec<StoredOffset>, String>>>;
@@ -30,6 +33,9 @@ pub trait TableSink: Send {
         is_new: bool,
         copies: &'a mut BTreeMap<String, bool>,
     ) -> BoxFuture<'a, anyhow::Result<()>>;
+
+    /// The name of a record's table.
+    fn table<'a>(&'a mut self, record: &'a Record) -> BoxFuture<'a, anyhow::Result<Option<Arc<str>>>>;
 
     /// The row that a record writes or deletes. `None` if there is none, or the table stores the change event itself.
     fn identify<'a>(&'a mut self, record: &'a Record) -> BoxFuture<'a, anyhow::Result<Option<Row>>>;

@@ -125,6 +125,12 @@ impl Converter {
         matches!(&self.format, Format::Registry(_)) || matches!(&self.format, Format::Json(json) if json.has_envelope)
     }
 
+    /// Whether its readers refuse bytes of another length.
+    #[doc(hidden)]
+    pub const fn has_fixed_size(&self) -> bool {
+        matches!(self.format, Format::Number(_))
+    }
+
     /// Encodes the key or value of a record for `topic`. `None` is null.
     pub async fn encode_part(
         &mut self,

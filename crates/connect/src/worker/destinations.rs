@@ -42,7 +42,6 @@ pub(super) async fn stamp(
     }
     marker.ends = end.offsets;
     marker.write(&mut record.headers);
-    record.key = record.key.as_ref().map(|key| marker.pad(key));
     // Debezium's truncation has no key, so it gets one only if the topic may need that.
     if is_truncation_event && let Ok(None) = Compaction::of(clients.producers_admin(), &record.topic).await {
         record.key = None;

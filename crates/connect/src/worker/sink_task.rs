@@ -155,11 +155,7 @@ impl SinkTask<'_> {
                     tokio::task::yield_now().await;
                     committed_at.elapsed() >= self.context.worker.config.flush_interval
                 }
-                ConsumerEvent::Records(_) => {
-                    self.on_idle().await;
-                    true
-                }
-                ConsumerEvent::Revoked(_) => true,
+                ConsumerEvent::Records(_) | ConsumerEvent::Revoked(_) => true,
                 ConsumerEvent::Assigned(partitions) => {
                     for partition in &partitions {
                         self.topic_ids.remove(partition);
@@ -177,6 +173,7 @@ impl SinkTask<'_> {
                 ConsumerEvent::Lost(_) => false,
             };
             if is_due {
+                self.note_current_partitions().await;
                 self.commit(&[]).await?;
                 committed_at = Instant::now();
             }

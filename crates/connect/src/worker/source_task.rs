@@ -24,6 +24,7 @@ use super::pipeline::Stages;
 use super::refusals::{Refusals, Replay};
 use super::source_options::SourceOptions;
 use super::source_output::Output;
+use super::topic_creation::Contents;
 use super::topic_format;
 use crate::plugins::AnySource;
 
@@ -64,8 +65,10 @@ struct SourceTask<'a> {
 /// A record after the transforms and converters.
 struct Encoded {
     record: ProducerRecord,
-    /// Whether its topic is new to this run, and has one row for each key.
-    is_keyed: bool,
+    /// Known only for a topic's first record in this run.
+    contents: Contents,
+    /// Whether a transform has changed its topic in a way that the source cannot foresee.
+    is_diverted: bool,
     is_truncation_event: bool,
 }
 
@@ -194,7 +197,8 @@ impl SourceTask<'_> {
             while let Some(rejection) = rejections.next_if(|rejection| rejection.index <= index) {
                 self.reject(&mut delivery, rejection).await?;
             }
-            let Encoded { record: mut encoded, is_keyed, is_truncation_event } = match self.encode(&mut record).await {
+            let outcome = self.encode(&mut record).await;
+            let Encoded { record: mut encoded, contents, is_diverted, is_truncation_event } = match outcome {
                 Ok(Some(encoded)) => encoded,
                 Ok(None) => continue,
                 Err(error) if error.is::<RegistryFailure>() => {
@@ -211,11 +215,22 @@ impl SourceTask<'_> {
                 self.context.status.on_topic(&record.topic);
                 if !self.created_topics.contains(&record.topic) {
                     self.checkpoint(&mut delivery, index).await?;
-                    self.create_topic(&record.topic, is_keyed).await?;
+                    self.create_topic(&record.topic, contents).await?;
                 }
                 last_topic = Some(record.topic);
             }
             if let Some(marker) = Marker::of(&encoded.headers) {
+                if is_diverted && marker.start.is_some() {
+                    self.context.on_gap(format!(
+                        "targets of topic {} may keep rows that the table no longer has, because a predicate or a \
+                         record's content chooses that topic",
+                        encoded.topic
+                    ));
+                    continue;
+                }
+                if !self.stages.key_converter.has_fixed_size() {
+                    encoded.key = encoded.key.map(|key| marker.pad(&key));
+                }
                 self.checkpoint(&mut delivery, index).await?;
                 self.send_pending(&mut delivery).await?;
                 self.output.flush().await?;
@@ -258,9 +273,17 @@ impl SourceTask<'_> {
             return Ok(None);
         }
         self.keyed_topics.remove(&topic);
-        let is_keyed = row_key.is_some_and(|key| keeps_key(&key, &record.key.value))
-            && (record.topic == topic || self.stages.transforms.routes().destination(&topic).is_some());
-        let is_truncation_event = Envelope::of(&record.value).is_some_and(|it| it.operation == Operation::Truncate);
+        let is_diverted = (row_key.is_some() || Marker::of(&record.headers).is_some())
+            && record.topic != topic
+            && self.stages.transforms.routes().destination(&topic).is_none();
+        let is_keyed = row_key.is_some_and(|key| keeps_key(&key, &record.key.value)) && !is_diverted;
+        let envelope = Envelope::of(&record.value);
+        let contents = match (is_keyed, envelope) {
+            (false, _) => Contents::Other,
+            (true, Some(_)) => Contents::KeyedChanges,
+            (true, None) => Contents::KeyedRows,
+        };
+        let is_truncation_event = envelope.is_some_and(|it| it.operation == Operation::Truncate);
         let Stages { key_converter, value_converter, .. } = &mut self.stages;
         let encoded = ProducerRecord {
             topic: String::from(&*record.topic),
@@ -277,17 +300,17 @@ impl SourceTask<'_> {
             size + RECORD_OVERHEAD_BYTES <= limit,
             "its {size} bytes do not fit the producer's max.request.size of {limit}"
         );
-        Ok(Some(Encoded { record: encoded, is_keyed, is_truncation_event }))
+        Ok(Some(Encoded { record: encoded, contents, is_diverted, is_truncation_event }))
     }
 
     /// An invalid name fails the task even with `errors.tolerance=all`, which would otherwise skip all its records.
-    async fn create_topic(&mut self, topic: &Arc<str>, is_keyed: bool) -> anyhow::Result<()> {
+    async fn create_topic(&mut self, topic: &Arc<str>, contents: Contents) -> anyhow::Result<()> {
         let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
         ensure!(
             (1..=MAX_TOPIC_BYTES).contains(&topic.len()) && topic.bytes().all(is_legal),
             "{topic:?} is not a topic name, which has 1 to {MAX_TOPIC_BYTES} letters, digits, dots, underscores and hyphens"
         );
-        self.options.topic_creation.ensure(topic, is_keyed, &self.context.clients).await?;
+        self.options.topic_creation.ensure(topic, contents, &self.context.clients).await?;
         if self.created_topics.len() >= MAX_CREATED_TOPICS {
             self.created_topics.clear();
         }

@@ -9,12 +9,24 @@ use super::clients::{Clients, Compaction};
 const PREFIX: &str = "topic.creation.";
 const DEFAULT: &str = "default";
 
+const CENTURY_MS: i64 = 36_500 * 24 * 3_600_000;
+
 /// Without groups, the broker creates topics or refuses their records.
 #[derive(Default)]
 pub(super) struct TopicCreation {
     /// The default group is the last.
     groups: Vec<Group>,
     is_enabled: bool,
+}
+
+/// What a source writes to a topic.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Contents {
+    /// The change events of a table with one row for each key.
+    KeyedChanges,
+    /// The rows of such events. A marker may be a tombstone here, and must outlast the rows that it removes.
+    KeyedRows,
+    Other,
 }
 
 struct Group {
@@ -61,11 +73,15 @@ impl TopicCreation {
         Ok(Self { groups: names.iter().map(group).collect::<Result<_, ConfigError>>()?, is_enabled: true })
     }
 
-    /// Creates the topic by the first group that matches it, unless it exists. If it `is_keyed`, it is compacted, unless
+    /// Creates the topic by the first group that matches it, unless it exists. A keyed one is compacted, unless
     /// its group says how long it keeps records.
-    pub(super) async fn ensure(&self, topic: &str, is_keyed: bool, clients: &Clients) -> anyhow::Result<()> {
+    pub(super) async fn ensure(&self, topic: &str, contents: Contents, clients: &Clients) -> anyhow::Result<()> {
         let matches = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.is_match(topic));
+        let is_keyed = contents != Contents::Other;
         let mut configs = if is_keyed { Compaction::OF_CAPTURE.configs() } else { Properties::new() };
+        if contents == Contents::KeyedRows {
+            configs.insert("delete.retention.ms".to_owned(), CENTURY_MS.to_string());
+        }
         if let Some(group) = self.groups.iter().find(|group| matches(&group.include) && !matches(&group.exclude)) {
             let has_retention = group.configs.keys().any(|name| name.starts_with("retention."));
             if has_retention || group.configs.get("cleanup.policy").is_some_and(|policy| !policy.contains("compact")) {

@@ -517,6 +517,7 @@ impl Session {
             return Ok(Step::Write(Vec::new(), is_loss.then_some(Loss::SkippedTruncation)));
         }
         if matches!(purpose, Purpose::Erase) {
+            planner.check_erasure(record, &table).map_err(rejected)?;
             plan.erase();
         }
         if plan.action == Action::Delete && destination.is_some() {

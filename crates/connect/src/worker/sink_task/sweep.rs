@@ -3,14 +3,15 @@
 //! The topic tells which rows the source's table has written, so the sink needs no bookkeeping in its destination and
 //! deletes no other row. A crash repeats the marker, because no offset passes it until its rows are gone.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
 
 use anyhow::Context as _;
 use vltava_client::{ConsumerRecord, Start, TopicPartition, admin};
 use vltava_connect_api::change_event::{Envelope, Operation, SERVER_NAME};
 use vltava_connect_api::sweep::Marker;
 use vltava_connect_api::table_sink::{Row, TRUNCATE_SETTING, fingerprint};
-use vltava_connect_api::{InvalidRecord, Record, SinkError, Value};
+use vltava_connect_api::{Data, InvalidRecord, Record, SinkError, Value};
 use vltava_connect_converters::RegistryFailure;
 use vltava_types::Offset;
 
@@ -226,11 +227,43 @@ impl SinkTask<'_> {
         if count.is_none_or(|count| count <= expected) {
             return Ok(());
         }
-        let (Some(record), true) = (self.routed(consumed).await?, may_clear) else {
-            return Err(cannot_tell(consumed, "the topic does not show all rows that the source's table wrote", true));
-        };
+        let cause = "the topic does not show all rows that the source's table wrote";
+        let Some(record) = self.routed(consumed).await? else { return Err(cannot_tell(consumed, cause, false)) };
+        if self.is_shared(consumed, &record).await? {
+            return Err(cannot_tell(consumed, &format!("{cause}, and others fill the same target"), false));
+        }
+        if !may_clear {
+            return Err(cannot_tell(consumed, cause, true));
+        }
         self.table_sink().clear(&record).await?;
         self.deliver_again(&consumed.topic, after).await
+    }
+
+    /// Whether another topic of the sink, or another table in the marker's topic, fills the table of `routed`.
+    async fn is_shared(&mut self, marker: &ConsumerRecord, routed: &Record) -> anyhow::Result<bool> {
+        let table = self.table_sink().table(routed).await?;
+        let topics: BTreeSet<_> = self.consumer.assignment().map(|partition| partition.topic.clone()).collect();
+        for topic in topics.iter().filter(|topic| **topic != *marker.topic) {
+            let Some(topic) = self.stages.transforms.routes().destination(topic) else { return Ok(true) };
+            if self.table_sink().table(&Record::new(topic.into(), Data::default())).await? == table {
+                return Ok(true);
+            }
+        }
+        let starts = self.consumer.offsets(&marker.topic, admin::EARLIEST).await?;
+        let ends = self.consumer.offsets(&marker.topic, admin::LATEST).await?;
+        let ranges = starts.iter().zip(ends.values()).map(|((it, start), end)| (it.partition, start.0..end.0));
+        let mut scan = Scan::new(&self.context.clients, &marker.topic, ranges.collect());
+        let writer = Writer::of(routed);
+        while let Some(records) = scan.next().await? {
+            for consumed in &records {
+                let Some(mut record) = self.convert_change(consumed).await? else { continue };
+                record.topic = Arc::clone(&routed.topic);
+                if !writer.may_have_written(&record) && self.table_sink().table(&record).await? == table {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
     }
 
     async fn deliver_again(&mut self, topic: &str, ranges: Ranges) -> anyhow::Result<()> {
@@ -324,11 +357,11 @@ fn offset_in(offsets: &[i64], partition: i32) -> i64 {
 
 fn cannot_tell(consumed: &ConsumerRecord, cause: &str, may_clear: bool) -> anyhow::Error {
     let repair = match may_clear {
-        true => format!("if only that table fills the target, set {TRUNCATE_SETTING}=true to empty and refill it"),
-        false => "remove them yourself".to_owned(),
+        true => format!("if only that table fills the target, set {TRUNCATE_SETTING}=true to empty and refill it, or"),
+        false => "remove them yourself, and".to_owned(),
     };
     anyhow::Error::new(InvalidRecord(format!(
-        "{}: a table of the source has lost rows, and the sink cannot tell which, because {cause}; {repair}, or set \
+        "{}: a table of the source has lost rows, and the sink cannot tell which, because {cause}; {repair} set \
          {TRUNCATE_SETTING}=false to go on without removing any",
         dead_letters::place(consumed)
     )))

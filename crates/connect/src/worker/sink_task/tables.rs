@@ -1,6 +1,6 @@
 //! The steps of a sink that writes tables: continues at its stored offsets, and stops if its copy may have missed records.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
@@ -87,7 +87,35 @@ impl SinkTask<'_> {
             }
             self.copy.partitions.insert(partition.clone(), state);
         }
-        self.store_copy_state().await
+        self.store_copy_state().await?;
+        self.check_expired_topics(partitions).await
+    }
+
+    /// Fails if a topic has lost all of its records before the sink's first. An idle table sends none that would tell.
+    async fn check_expired_topics(&mut self, partitions: &[TopicPartition]) -> anyhow::Result<()> {
+        let starts_at_earliest = self.context.clients.consumer.auto_offset_reset == OffsetReset::Earliest;
+        if self.copy.removals.is_none() || !starts_at_earliest || !self.table_sink().expects_changes() {
+            return Ok(());
+        }
+        let mut unread: BTreeSet<_> = partitions.iter().map(|partition| &partition.topic).collect();
+        for (partition, _) in self.copy.partitions.iter().filter(|(_, state)| state.next.is_some()) {
+            unread.remove(&partition.topic);
+        }
+        for topic in unread {
+            // A topic that was just created may have no leader yet.
+            let starts = self.consumer.offsets(topic, admin::EARLIEST).await.unwrap_or_default();
+            if starts.values().any(|start| start.0 > 0) && starts == self.consumer.offsets(topic, admin::LATEST).await?
+            {
+                let message = format!(
+                    "the copy may be incomplete, because {}: topic {topic} has none left; to repair it, run vltava \
+                     connect snapshot CAPTURE TABLE, and restart this task when that is complete; to accept the loss, \
+                     set the topic's end offsets (PATCH /connectors/NAME/offsets)",
+                    Doubt::Deleted
+                );
+                return Err(InvalidRecord(message).into());
+            }
+        }
+        Ok(())
     }
 
     /// Precedes the delivery of polled records.
@@ -158,8 +186,8 @@ impl SinkTask<'_> {
         Ok(())
     }
 
-    /// A poll has found no record, so the partitions whose topic has none ahead are current.
-    pub(super) async fn on_idle(&mut self) {
+    /// All polled records are done, so the partitions that have none ahead are current.
+    pub(super) async fn note_current_partitions(&mut self) {
         let now_ms = clock::now().0;
         let is_due = |topic: &Topic| topic.current_ms.values().any(|it| *it + CURRENT_STEP_MS < now_ms);
         let mut topics = Vec::from_iter(self.consumer.assignment().map(|partition| partition.topic.clone()));

@@ -19,6 +19,10 @@ impl TableSink for PostgresSink {
         self.options.planner.is_keyed().then_some(self.options.planner.removals)
     }
 
+    fn expects_changes(&self) -> bool {
+        self.options.planner.flavor.is_debezium
+    }
+
     fn open_offsets(&mut self) -> BoxFuture<'_, anyhow::Result<Result<Vec<StoredOffset>, String>>> {
         async move {
             let (session, options) = self.started()?;
@@ -55,6 +59,14 @@ impl TableSink for PostgresSink {
                 session.copies.insert(table, is_copy);
             }
             Ok(())
+        }
+        .boxed()
+    }
+
+    fn table<'a>(&'a mut self, record: &'a Record) -> BoxFuture<'a, anyhow::Result<Option<Arc<str>>>> {
+        async move {
+            let (session, options) = self.started()?;
+            session.table_of(options, record).await
         }
         .boxed()
     }

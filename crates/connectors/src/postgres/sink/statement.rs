@@ -349,6 +349,18 @@ impl Planner {
         Ok(name)
     }
 
+    /// A table with another key than the records' may have a row for each version of a source's row.
+    pub(crate) fn check_erasure(&self, record: &Record, table: &str) -> anyhow::Result<()> {
+        let has_other_key = self.key_mode == KeyMode::RecordValue && self.deleted_key(record).is_err();
+        ensure!(
+            !has_other_key || self.removals.truncates.is_some(),
+            "the source no longer has a row of table {table}, which may be a history, because the record's key lacks a \
+             field of {}; set {TRUNCATE_SETTING}=true to remove such rows, or {TRUNCATE_SETTING}=false to keep them",
+            self.flavor.key_fields
+        );
+        Ok(())
+    }
+
     /// A delete has no value to take the key from, and its old row has only the columns of the replica identity.
     fn deleted_key<'a>(&self, record: &'a Record) -> anyhow::Result<Vec<Cell<'a>>> {
         let key = (&record.key.value, record.key.schema.as_deref());
