@@ -107,7 +107,8 @@ def test_records_that_retention_would_delete_are_refused(shell, tmp_path):
 def test_a_file_that_exceeds_the_retention_size_is_refused(shell, tmp_path):
     shell.run("topics create replay-small --partitions 2 -c retention.bytes=1048576 -c segment.bytes=1048576")
     record = {"value": "x" * 500_000}
-    error = replay_file(shell, "replay-small", json_lines(*[record | {"partition": 1}] * 5), tmp_path / "f", code=1).stderr
+    for_one_partition = json_lines(*[record | {"partition": 1}] * 5)
+    error = replay_file(shell, "replay-small", for_one_partition, tmp_path / "f", code=1).stderr
     assert "retention.bytes" in error and "nothing was written" in error, error
     replay_file(shell, "replay-small", json_lines(*[record] * 5), tmp_path / "f")
 

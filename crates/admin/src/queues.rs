@@ -74,16 +74,17 @@ pub async fn create(
 }
 
 /// For a member that is about to join. If that makes a new queue, the queue gets the isolation level that [`create`] gives.
-/// An existing queue keeps its level, which all of its members share.
-pub async fn prepare_to_join(admin: &mut Admin, name: &str) -> anyhow::Result<()> {
+/// An existing queue keeps its level, which all of its members share. Returns whether the queue is new.
+pub async fn prepare_to_join(admin: &mut Admin, name: &str) -> anyhow::Result<bool> {
     match Group::describe(admin, name).await {
         Err(AdminError::Api(ApiError { code: ErrorCode::GroupIdNotFound, .. }))
             if check_support(admin).await.is_ok() =>
         {
-            settings::default_to_committed(admin, name).await
+            settings::default_to_committed(admin, name).await?;
+            Ok(true)
         }
         // Joining reports a failure.
-        _ => Ok(()),
+        _ => Ok(false),
     }
 }
 

@@ -15,6 +15,7 @@ use super::Outcome;
 pub struct Expiry {
     retention_ms: Option<i64>,
     /// The most that a partition can keep. Retention deletes whole segments, so this is a segment more than its limit.
+    /// `None` if the broker compresses, because the stored size is not known then.
     max_bytes: Option<u64>,
 }
 
@@ -23,14 +24,17 @@ impl Expiry {
     pub fn of(configs: &BTreeMap<String, String>) -> Self {
         let retention = Retention::read(|name| configs.get(name).cloned());
         let segment_bytes = configs.get("segment.bytes").and_then(|bytes| bytes.parse::<u64>().ok());
-        let max_bytes = retention.bytes.zip(segment_bytes).map(|(limit, segment)| limit.unsigned_abs() + segment);
+        let mut max_bytes = retention.bytes.zip(segment_bytes).map(|(limit, segment)| limit.unsigned_abs() + segment);
+        if configs.get("compression.type").is_some_and(|codec| codec != "producer" && codec != "uncompressed") {
+            max_bytes = None;
+        }
         if configs.get("message.timestamp.type").is_some_and(|kind| kind == "LogAppendTime") {
             return Self { retention_ms: None, max_bytes };
         }
         Self { retention_ms: retention.ms, max_bytes }
     }
 
-    /// `bytes` are the keys and values that one partition will get, before compression.
+    /// `bytes` are the keys and values that one partition will get from a producer that does not compress.
     pub fn check_size(self, bytes: u64) -> Outcome {
         if self.max_bytes.is_some_and(|max_bytes| max_bytes < bytes) {
             bail!(

@@ -30,6 +30,9 @@ pub async fn check_expiry(
         let checked = expiry.check(timestamp, clock::now());
         checked.map_err(|error| anyhow!("offset {offset}: {error}\nnothing was written"))?;
     }
+    if common.client_settings(pairs)?.get("compression.type").is_some_and(|codec| codec != "none") {
+        return Ok(());
+    }
     expiry.check_size(bytes).map_err(|error| anyhow!("{error}\nnothing was written"))
 }
 

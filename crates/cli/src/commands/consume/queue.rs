@@ -23,10 +23,13 @@ pub async fn run(arguments: &Consume, queue: &str, console: &mut Console<'_>) ->
     let timer = ProgressTimer::new(&transfer);
     let mut admin = common.admin_with(settings, console).await?;
     let partitions = lookup::partitions(&mut admin, topics).await?;
-    if let Err(error) = Box::pin(queues::prepare_to_join(&mut admin, queue)).await {
-        console.complain(format_args!("warning: the new queue may deliver aborted records: {error:#}"))?;
+    match Box::pin(queues::prepare_to_join(&mut admin, queue)).await {
+        Ok(true) => {}
+        Ok(false) => Box::pin(queues::check_isolation(&mut admin, queue, &partitions)).await?,
+        Err(error) => {
+            console.complain(format_args!("warning: the new queue may deliver aborted records: {error:#}"))?;
+        }
     }
-    Box::pin(queues::check_isolation(&mut admin, queue, &partitions)).await?;
     drop(admin);
     let mut signals = Signals::new()?;
     let outcome = tokio::select! {
