@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 use vltava_client::consumer::{ConsumeError, OffsetAndMetadata, OffsetReset, PositionReset, ResetCause};
 use vltava_client::{Consumer, ConsumerEvent, ConsumerRecord, Start, TopicPartition};
 use vltava_connect_api::change_event::{Envelope, Operation};
+use vltava_connect_api::format::Inexact;
 use vltava_connect_api::sweep::Marker;
 use vltava_connect_api::table_sink::MissingValue;
 use vltava_connect_api::{Record, SinkError, SourceBatch};
@@ -315,12 +316,14 @@ impl SinkTask<'_> {
     }
 
     async fn reject(&mut self, record: &ConsumerRecord, stage: Stage, cause: anyhow::Error) -> anyhow::Result<()> {
+        // Every record of the topic would be skipped until the user has chosen.
+        let is_tolerated = self.stages.tolerates_errors && !cause.is::<Inexact>();
         let cause = format!("{cause:#}");
         if let Some(dead_letters) = &mut self.dead_letters {
             dead_letters.send(self.context, record, stage, &cause).await?;
         }
         let place = dead_letters::place(record);
-        Ok(self.context.skip(self.stages.tolerates_errors, format!("{place}: {cause}"))?)
+        Ok(self.context.skip(is_tolerated, format!("{place}: {cause}"))?)
     }
 
     /// Commits everything polled except `undone`.

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use anyhow::Context as _;
+use vltava_connect_api::format::Inexact;
 use vltava_connect_api::{Schema, Value};
 use vltava_connect_converters::json;
 use vltava_connect_converters::json::field_types::{FieldTypes, WHOLE_KEY};
@@ -39,7 +39,7 @@ pub(crate) fn restore<'a>(
         match table.and_then(|table| table.columns.get(&cell.column)) {
             Some(column) if column.shape == Shape::Single && matches!(column.scalar, Scalar::Text { .. }) => {
                 let is_kept = shows(&cell.value, &value);
-                rules.require(is_kept, ENCODED).with_context(|| format!("column {}", cell.column))?;
+                rules.require(is_kept, ENCODED).map_err(|error| Inexact(format!("column {}: {error}", cell.column)))?;
             }
             Some(column) if column.sql_type == cell.sql_type() => {}
             _ => {
