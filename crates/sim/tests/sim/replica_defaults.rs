@@ -63,6 +63,9 @@ async fn grow(operator: Rc<Operator>, seed: u64) -> turmoil::Result {
     wait_for_in_sync_replicas(1).await;
     assert!(timeout(5 * SECOND, producer.send()).await.is_err(), "seed {seed}: one replica acknowledged a write");
 
+    // A new leader's high watermark does not advance below the minimum.
+    operator.act(|cluster| cluster.restart(2)).await;
+    wait_for_in_sync_replicas(2).await;
     let read = read_to_end(BOOTSTRAP, TOPIC).await?;
     let history = history.lock().unwrap();
     assert_eq!(
