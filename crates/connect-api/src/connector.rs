@@ -11,7 +11,7 @@ use crate::format::FormatCheck;
 use crate::redelivery::Recoverable;
 use crate::sweep::Destinations;
 use crate::table_sink::TableSink;
-use crate::{Config, ConfigError, Offsets, Record, Setting};
+use crate::{Config, ConfigError, Offsets, Record, Setting, SinkError};
 
 /// Reads an external system. After an error or a pause, the worker drops the source and creates another one.
 pub trait Source: Send + Sized + 'static {
@@ -225,17 +225,6 @@ pub trait Sink: Send + Sized + 'static {
     fn as_table_sink(&mut self) -> Option<&mut dyn TableSink> {
         None
     }
-}
-
-/// Why [`Sink::put`] did not write all records.
-#[derive(Debug, thiserror::Error)]
-pub enum SinkError {
-    /// The records before `index` were written, and that one never can be. `errors.tolerance` applies.
-    #[error("record {index} was rejected: {cause:#}")]
-    Rejected { index: usize, cause: anyhow::Error },
-    /// The destination failed. The task restarts.
-    #[error(transparent)]
-    Failed(#[from] anyhow::Error),
 }
 
 /// Input that a restart would fail on again. A task whose error is this one stays failed until it is restarted by request.

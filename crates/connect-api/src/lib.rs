@@ -15,6 +15,7 @@ pub mod mask;
 pub mod number;
 mod offsets;
 pub mod redelivery;
+mod sink_error;
 pub mod spelling;
 pub mod sweep;
 pub mod table_sink;
@@ -23,7 +24,8 @@ pub mod text_fields;
 pub mod time;
 
 pub use config::{Config, ConfigError, JAVA_WORKERS, Kind, Presence, Properties, Setting};
-pub use connector::{InvalidRecord, KeyCheck, Position, Positions, Rejection, Sink, SinkError, Source, SourceBatch};
+pub use connector::{InvalidRecord, KeyCheck, Position, Positions, Rejection, Sink, Source, SourceBatch};
 pub use data::{Data, Field, Fields, JavaFloat, Record, Schema, SchemaCache, Text, Type, Value};
 pub use file_access::FileAccess;
 pub use offsets::Offsets;
+pub use sink_error::SinkError;

@@ -16,7 +16,7 @@ use vltava_connect_api::{Config, ConfigError, Data, Kind, Schema, SchemaCache, S
 use vltava_protocol::batch::RecordHeader;
 
 pub use decimal::unscaled_bytes;
-use options::Options;
+use options::{LOSSY, Options, PLAIN};
 pub use write::{holds, type_name};
 
 pub(crate) const SETTINGS: &[Setting] = &[
@@ -33,18 +33,8 @@ pub(crate) const SETTINGS: &[Setting] = &[
     Setting::superseded("schemas.cache.size", "the cache has a fixed size"),
 ];
 
-const LOSSY: &str = "vltava.allow.lossy.conversion";
-
 /// Encoded records are slices of a buffer of about this size.
 const BUFFER_BYTES: usize = 64 * 1024;
-
-const PLAIN: Options = Options {
-    numeric_decimals: true,
-    replace_null_with_default: false,
-    keeps_captured_nulls: true,
-    is_captured: false,
-    drops_undeclared: false,
-};
 
 const NO_SCHEMA_PREFIX: &[u8] = br#"{"schema":null,"payload":"#;
 

@@ -14,7 +14,8 @@ use vltava_connect_api::change_event::is_envelope;
 use vltava_connect_api::{Record, Schema, Type};
 use vltava_protocol::batch::RecordHeader;
 
-use super::{PLAIN, read, write};
+use super::options::PLAIN;
+use super::{read, write};
 
 const HEADER: &str = "__vltava.fieldTypes";
 

@@ -3,6 +3,16 @@
 use vltava_connect_api::Schema;
 use vltava_connect_api::change_event::is_row;
 
+pub(super) const LOSSY: &str = "vltava.allow.lossy.conversion";
+
+pub(super) const PLAIN: Options = Options {
+    numeric_decimals: true,
+    replace_null_with_default: false,
+    keeps_captured_nulls: true,
+    is_captured: false,
+    drops_undeclared: false,
+};
+
 #[derive(Clone, Copy)]
 pub(super) struct Options {
     pub(super) numeric_decimals: bool,

@@ -10,9 +10,8 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use vltava_connect_api::{Field, Fields, Schema, Type, Value};
 
-use super::LOSSY;
 use super::decimal::{self, Decimal};
-use super::options::Options;
+use super::options::{LOSSY, Options};
 use super::write::{holds, type_name};
 
 const MAX_DEPTH: usize = 64;

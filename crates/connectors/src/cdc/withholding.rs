@@ -7,23 +7,25 @@
 //! Invariant: a table is judged only after the memory has observed it in the catalog that the caller reads.
 
 mod alignment;
+mod facts;
 mod known;
 mod memory;
 pub(crate) mod rules;
 #[cfg(test)]
 mod tests;
+pub(crate) mod treatment;
 mod unmatched;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
-use serde::Deserialize;
 
 use super::machine::position::Lsn;
 use super::machine::stored::{self, OffsetError};
 use super::records::definition::TableName;
+pub(crate) use facts::{CatalogTable, Past};
 use memory::Memory;
-use rules::{Rules, Treatment};
+use rules::Rules;
+use treatment::Treatment;
 use unmatched::UnmatchedRule;
 
 /// The rules, and their memory. All steps of a run share it.
@@ -37,39 +39,6 @@ struct State {
     memory: Memory,
     /// `None` after a change of the memory.
     encoded: Option<Arc<str>>,
-}
-
-/// A table as the catalog has it.
-#[derive(Clone, PartialEq, Deserialize)]
-pub(crate) struct CatalogTable {
-    pub(crate) oid: u32,
-    #[serde(flatten)]
-    pub(crate) name: TableName,
-    /// The table of which it is a partition.
-    pub(crate) parent: Option<u32>,
-    pub(crate) is_partitioned: bool,
-    /// In the order of their numbers. It may be empty unless the table is partitioned or a rule concerns columns.
-    pub(crate) columns: Vec<CatalogColumn>,
-}
-
-#[derive(Clone, PartialEq, Deserialize)]
-pub(crate) struct CatalogColumn {
-    pub(crate) number: i16,
-    /// `None` if it was dropped.
-    pub(crate) name: Option<String>,
-    /// Whether every description of the table has had it since it was added.
-    pub(crate) is_always_sent: bool,
-}
-
-/// What the stored offset says about earlier runs.
-pub(crate) enum Past {
-    None,
-    /// The offset has no memory. It may have the OIDs of the tables that are not newly captured.
-    Unrecorded(Option<BTreeSet<u32>>),
-    Recorded {
-        encoded: Arc<str>,
-        is_same_database: bool,
-    },
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -191,12 +160,5 @@ impl State {
         if self.memory.observe(rules, tables) {
             self.encoded = None;
         }
-    }
-}
-
-impl CatalogTable {
-    /// The numbers and names of the columns that were not dropped.
-    fn live_columns(&self) -> impl Iterator<Item = (i16, &str)> {
-        self.columns.iter().filter_map(|column| Some((column.number, column.name.as_deref()?)))
     }
 }

@@ -16,7 +16,7 @@ use crate::cdc::machine::survey::{column_checksum, key_checksum, label_checksum,
 use crate::cdc::records::definition::{Column, Definition};
 use crate::cdc::records::options::Operation;
 use crate::cdc::records::table::{Table, Uniqueness, key_columns};
-use crate::cdc::withholding::rules::Treatment;
+use crate::cdc::withholding::treatment::Treatment;
 
 #[derive(Default)]
 pub(crate) struct Descriptions {

@@ -10,7 +10,7 @@ use crate::cdc::machine::offset::Offset;
 use crate::cdc::machine::position::History;
 use crate::cdc::records::definition::Definition;
 use crate::cdc::records::options::Options;
-use crate::cdc::withholding::rules::Treatment;
+use crate::cdc::withholding::treatment::Treatment;
 use crate::cdc::withholding::{CatalogTable, Past, Withholding};
 
 #[derive(Deserialize)]

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cdc::machine::MAX_NAMED_TABLES;
 use crate::cdc::values::types::Types;
-use crate::cdc::withholding::rules::Treatment;
+use crate::cdc::withholding::treatment::Treatment;
 
 #[derive(Clone, PartialEq)]
 pub(crate) struct Definition {

@@ -17,7 +17,7 @@ use crate::cdc::values::defaults::default;
 use crate::cdc::values::schemas::fill;
 use crate::cdc::values::temporal::Temporal;
 use crate::cdc::values::types::{Codec, UUID};
-use crate::cdc::withholding::rules::{Mask, Treatment};
+use crate::cdc::withholding::treatment::{Mask, Treatment};
 
 const UUID_CHARACTERS: usize = 36;
 

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::CatalogTable;
-use super::rules::{Rules, Treatment};
+use super::rules::Rules;
+use super::treatment::Treatment;
 use crate::cdc::records::definition::TableName;
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]

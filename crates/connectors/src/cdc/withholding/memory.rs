@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::known::KnownTable;
-use super::rules::{Level, Rules, Treatment};
+use super::rules::{Level, Rules};
+use super::treatment::Treatment;
 use super::{CatalogTable, alignment};
 use crate::cdc::machine::position::Lsn;
 use crate::cdc::records::definition::TableName;

@@ -3,6 +3,7 @@
 use vltava_connect_api::{Config, ConfigError};
 use vltava_pattern::Pattern;
 
+use super::treatment::{Mask, Treatment};
 use crate::cdc::records::definition::TableName;
 use crate::cdc::records::filter::{chosen_list, pattern, split};
 
@@ -33,26 +34,6 @@ pub(super) enum Level {
     Schema,
     Table,
     Column,
-}
-
-/// What the records have of a column. The stricter treatment is the smaller.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Treatment {
-    #[default]
-    Excluded,
-    /// The stream has it under a name that a withheld column may have had.
-    Unidentified,
-    /// The include list leaves it out.
-    Omitted,
-    Masked(Mask),
-    Published,
-}
-
-/// Hides all or the end of a column's values. The number counts characters.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Mask {
-    Asterisks(usize),
-    Truncate(usize),
 }
 
 impl Rules {
@@ -166,17 +147,6 @@ impl Rule {
 
     pub(super) fn matches_column(&self, table: &TableName, column: &str) -> bool {
         self.level == Level::Column && self.pattern.is_match(&format!("{table}.{column}"))
-    }
-}
-
-impl Treatment {
-    /// Whether a row's value has a field for the column.
-    pub(crate) const fn is_captured(self) -> bool {
-        matches!(self, Self::Masked(_) | Self::Published)
-    }
-
-    pub(crate) const fn mask(self) -> Option<Mask> {
-        if let Self::Masked(mask) = self { Some(mask) } else { None }
     }
 }
 

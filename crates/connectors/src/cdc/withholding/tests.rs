@@ -1,5 +1,6 @@
 use vltava_connect_api::Config;
 
+use super::facts::CatalogColumn;
 use super::*;
 
 /// A connector that restarts before each step.

@@ -1,0 +1,48 @@
+//! What the catalog and the stored offset say at a start or a survey.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde::Deserialize;
+
+use crate::cdc::records::definition::TableName;
+
+/// A table as the catalog has it.
+#[derive(Clone, PartialEq, Deserialize)]
+pub(crate) struct CatalogTable {
+    pub(crate) oid: u32,
+    #[serde(flatten)]
+    pub(crate) name: TableName,
+    /// The table of which it is a partition.
+    pub(crate) parent: Option<u32>,
+    pub(crate) is_partitioned: bool,
+    /// In the order of their numbers. It may be empty unless the table is partitioned or a rule concerns columns.
+    pub(crate) columns: Vec<CatalogColumn>,
+}
+
+#[derive(Clone, PartialEq, Deserialize)]
+pub(crate) struct CatalogColumn {
+    pub(crate) number: i16,
+    /// `None` if it was dropped.
+    pub(crate) name: Option<String>,
+    /// Whether every description of the table has had it since it was added.
+    pub(crate) is_always_sent: bool,
+}
+
+/// What the stored offset says about earlier runs.
+pub(crate) enum Past {
+    None,
+    /// The offset has no memory. It may have the OIDs of the tables that are not newly captured.
+    Unrecorded(Option<BTreeSet<u32>>),
+    Recorded {
+        encoded: Arc<str>,
+        is_same_database: bool,
+    },
+}
+
+impl CatalogTable {
+    /// The numbers and names of the columns that were not dropped.
+    pub(super) fn live_columns(&self) -> impl Iterator<Item = (i16, &str)> {
+        self.columns.iter().filter_map(|column| Some((column.number, column.name.as_deref()?)))
+    }
+}
