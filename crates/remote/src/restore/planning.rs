@@ -104,7 +104,9 @@ impl Restorer<'_> {
         surveys: Vec<PartitionSurvey>,
         options: Options,
     ) -> Result<Plan, Failure> {
-        let configs = configs(document, &defaults(self.node, &self.node.image()), options.configs);
+        let defaults = defaults(self.node, &self.node.image());
+        let saved = configs(document, &defaults, BTreeMap::new());
+        let configs = configs(document, &defaults, options.configs);
         // The source may have been a single broker, on which nobody chose one replica.
         let takes_default =
             document.replication_factor == 1 && self.node.config.topics.default_replication_factor.is_none();
@@ -136,6 +138,7 @@ impl Restorer<'_> {
         };
         self.change(change).await?;
         let mut warnings = Vec::from_iter(self.retention_warning(&configs, &surveys));
+        warnings.extend(self.size_warning(&saved, &configs));
         if surveys.iter().any(|it| !it.report.missing.is_empty())
             && let Ok(Marker { moved_from: Some(former), .. }) =
                 document::read(self.store, &layout::marker(source.store_id)).await
@@ -196,6 +199,22 @@ impl Restorer<'_> {
         })
     }
 
+    /// A survey does not know sizes, but the source's own limit has kept what it holds.
+    fn size_warning(&self, saved: &BTreeMap<String, String>, configs: &BTreeMap<String, String>) -> Option<String> {
+        let limit = |configs: &BTreeMap<String, String>| {
+            let config = self.node.config.with_image(&self.node.image()).topic_with(configs);
+            Some(config.retention_bytes).filter(|bytes| config.is_deleted && *bytes >= 0)
+        };
+        let bytes = limit(configs)?;
+        limit(saved).is_none_or(|saved| bytes < saved).then(|| {
+            format!(
+                "retention.bytes={bytes} is lower than at the source, so a larger partition {}; to keep them, lower it \
+                 only after the restore",
+                Plan::EXPIRED
+            )
+        })
+    }
+
     async fn change(&self, change: RemoteChange) -> Result<(), Failure> {
         self.node.change(change).await.map_err(|error| match error.code {
             ErrorCode::RequestTimedOut => Failure::retriable(error.message),
@@ -208,11 +227,7 @@ impl Restorer<'_> {
 }
 
 /// A default of the source becomes the topic's own config only if this cluster's differs.
-fn configs(
-    document: &TopicDocument,
-    defaults: &BTreeMap<String, String>,
-    overrides: BTreeMap<String, String>,
-) -> BTreeMap<String, String> {
+fn configs(document: &TopicDocument, defaults: &BTreeMap<String, String>, overrides: BTreeMap<String, String>) -> BTreeMap<String, String> {
     let inherited = document.defaults.iter().filter(|(name, value)| defaults.get(*name) != Some(value));
     let own = document.configs.iter().filter(|(name, _)| copy_class(name) != CopyClass::Placement);
     inherited.chain(own).map(|(name, value)| (name.clone(), value.clone())).chain(overrides).collect()
