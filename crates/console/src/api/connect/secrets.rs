@@ -19,7 +19,7 @@ static SECRET_NAME: LazyLock<Regex> = LazyLock::new(|| {
 });
 static SECRET_IN_VALUE: LazyLock<Regex> = LazyLock::new(|| {
     pattern(
-        r"(password|pwd|secret|token|(api|access|account)[_-]?key)\s*=|://[^:/@?]*:[^?]*@|jdbc:oracle:\w+:[^/@]+/.+@|(authorization|api-?key)\s*:",
+        r"(passw(or)?d|\bpass|passphrase|pwd|secret|token|(api|access|account)[_-]?key)\s*=|://[^:/@?]*:[^?]*@|jdbc:oracle:\w+:[^/@]+/.+@|(authorization|api-?key)\s*:",
     )
 });
 static REFERENCE: LazyLock<Regex> = LazyLock::new(|| pattern(r"^\$\{[^}:]*:[^}]*\}$"));
@@ -75,6 +75,8 @@ mod tests {
             ("headers", "X-Api-Key: h"),
             ("http.api-key", "i"),
             ("redis.pass", "j"),
+            ("first.url", "jdbc:postgresql://db/?passwd=k"),
+            ("second.url", "jdbc:postgresql://db/?ssl=true&pass=l"),
         ];
         let others = [
             ("key.converter", "String"),
