@@ -128,6 +128,7 @@ STOPS = [
     ("capture", "Json", "int GENERATED ALWAYS AS (2 * id) STORED", "DEFAULT", "column.exclude.list"),
     ("capture", "Json", "timestamp", "'294276-01-01'", "time.precision.mode=isostring"),
     ("capture", "Protobuf", "int[]", "NULL", "vltava.allow.lossy.conversion"),
+    ("capture", "Protobuf", "int[]", "'{1,NULL}'", "use the converter of Avro or JSON"),
     ("polling", "Protobuf", "date", "'0044-03-15 BC'", "holds the years 1 to 9999"),
     ("polling", "Json", "date", "'infinity'", "as text in a query"),
     ("polling", "Json", "timestamp", "'294276-01-01'", "timestamp.granularity"),
@@ -330,12 +331,27 @@ def test_a_table_that_was_created_for_plain_json_keeps_its_counts_and_gets_no_ba
         CREATE TABLE older (id bigint PRIMARY KEY, day bigint, price text);
         COMMENT ON TABLE older IS 'Managed by Vltava'""")
     worker.create(reader("polling", origin, name) | plain)
-    worker.create(writer(origin, name, "older") | plain)
+    worker.create(writer(origin, name, "older") | plain | {"errors.tolerance": "all"})
     expect_failure(worker, f"{name}_older", 'column "price"', "vltava.coercion.enable")
     assert origin.sql("SELECT * FROM older") == "1|2|"
     rename = {"transforms": "r", "transforms.r.type": "ReplaceField$Value", "transforms.r.renames": "price:cost"}
     worker.create(writer(origin, name, "renamed") | plain | rename)
     expect_rows(origin, "SELECT * FROM renamed ORDER BY id", "1|1970-01-03|\n2||12.50")
+
+
+@pytest.mark.long
+def test_a_tolerant_sink_skips_no_record_that_waits_for_a_choice(worker, cluster, database, name):
+    origin, tolerant = database.create(name), {"errors.tolerance": "all"}
+    origin.sql("""CREATE TABLE t (id int PRIMARY KEY, v text); INSERT INTO t VALUES (1, '1.10');
+        CREATE TABLE respelled (id int PRIMARY KEY, v float8)""")
+    worker.create(reader("capture", origin, name) | {"table.include.list": "public.t"})
+    worker.create(writer(origin, name, "respelled") | tolerant)
+    expect_failure(worker, f"{name}_respelled", "vltava.coercion.enable")
+    schema = {"type": "struct", "fields": [{"field": "id", "type": "int32"}]}
+    record = json.dumps({"schema": schema, "payload": {"id": 1, "v": 2}}).encode()
+    write_pairs(cluster, f"{name}_json.public.t", [(None, record)])
+    worker.create(writer(origin, f"{name}_json", "wider") | tolerant)
+    expect_failure(worker, f"{name}_json_wider", "vltava.allow.lossy.conversion")
 
 
 def test_polling_asks_for_the_zone_of_the_servers_local_times(worker, database, name):

@@ -16,7 +16,8 @@ use vltava_connect_api::{Config, ConfigError, Data, Kind, Schema, SchemaCache, S
 use vltava_protocol::batch::RecordHeader;
 
 pub use decimal::unscaled_bytes;
-use options::{LOSSY, Options, PLAIN};
+pub(crate) use options::LOSSY;
+use options::{Options, PLAIN};
 pub use write::{holds, type_name};
 
 pub(crate) const SETTINGS: &[Setting] = &[

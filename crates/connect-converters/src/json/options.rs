@@ -3,7 +3,7 @@
 use vltava_connect_api::Schema;
 use vltava_connect_api::change_event::is_row;
 
-pub(super) const LOSSY: &str = "vltava.allow.lossy.conversion";
+pub(crate) const LOSSY: &str = "vltava.allow.lossy.conversion";
 
 pub(super) const PLAIN: Options = Options {
     numeric_decimals: true,

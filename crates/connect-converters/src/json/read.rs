@@ -8,6 +8,7 @@ use base64::prelude::BASE64_STANDARD;
 use indexmap::IndexMap;
 use serde::Deserialize;
 use serde_json::value::RawValue;
+use vltava_connect_api::format::Inexact;
 use vltava_connect_api::{Field, Fields, Schema, Type, Value};
 
 use super::decimal::{self, Decimal};
@@ -95,8 +96,10 @@ pub(super) fn value(text: &str, schema: Option<&Schema>, options: Options, depth
             for (name, text) in &members {
                 ensure!(
                     values.contains_key(name.as_str()) || text.get() == "null" || options.drops_undeclared,
-                    "the schema lacks the field {:?}; add it, or set the converter's {LOSSY}=true to drop it",
-                    format!("{name:.100}")
+                    Inexact(format!(
+                        "the schema lacks the field {:?}; add it, or set the converter's {LOSSY}=true to drop it",
+                        format!("{name:.100}")
+                    ))
                 );
             }
             Value::Object(Box::new(values))

@@ -10,6 +10,8 @@ use vltava_schema::Format;
 use vltava_schema::wire::Part;
 use vltava_schema_client::{Client, Config as ClientConfig};
 
+use crate::json::LOSSY;
+
 const fn flag(name: &'static str, default: &'static str, documentation: &'static str) -> Setting {
     Setting::with_default(name, Kind::Boolean, default, documentation)
 }
@@ -37,7 +39,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
     Setting::optional("value.subject.name.strategy", Kind::String, STRATEGIES),
     flag("connect.meta.data", "true", "Whether schemas keep Connect's names, versions and parameters."),
     flag("ignore.default.for.nullables", "false", "Whether null stays null in a field that has a default."),
-    flag("vltava.allow.lossy.conversion", "false", "Whether a value that cannot be converted intact is only logged."),
+    flag(LOSSY, "false", "Whether a value that cannot be converted intact is only logged."),
     Setting::optional(BYTES_ENCODING, Kind::String, "How a string fills the bytes of a given schema: utf8 or base64."),
     flag("scrub.invalid.names", "false", "Avro and Protobuf: whether invalid characters in names are replaced."),
     flag("enhanced.avro.schema.support", "false", "Avro: whether the branches of a union have their full names."),
@@ -192,7 +194,7 @@ impl Mapping {
                 .get(BYTES_ENCODING)
                 .map(|_| config.choice(BYTES_ENCODING, &[("base64", true), ("utf8", false)]))
                 .transpose()?,
-            allows_loss: config.flag("vltava.allow.lossy.conversion")?,
+            allows_loss: config.flag(LOSSY)?,
             reported_losses: Mutex::default(),
         })
     }
@@ -201,7 +203,7 @@ impl Mapping {
     pub(super) fn check_loss(&self, field: &str, loss: &'static str) -> anyhow::Result<()> {
         ensure!(
             self.allows_loss,
-            "field {:?} {loss}; to accept that, set vltava.allow.lossy.conversion=true",
+            "field {:?} {loss}; to accept that, set {LOSSY}=true",
             format!("{field:.100}")
         );
         self.warn_once(field, loss);

@@ -54,6 +54,17 @@ impl Writer<'_> {
         match (value, schema.map(|schema| &schema.kind)) {
             (Value::Array(items), kind) => {
                 let schema = if let Some(Type::Array(items)) = kind { Some(&**items) } else { None };
+                if self.mapping.format == Format::Protobuf
+                    && matches!(self.target, Target::Unknown)
+                    && schema.is_some_and(|schema| schema.optional && schema.default.is_none())
+                    && items.contains(&Value::Null)
+                {
+                    bail!(RegistryFailure(format!(
+                        "field {:?} has a null element, which Protobuf cannot hold; use the converter of Avro or JSON, \
+                         or leave the field out",
+                        self.field
+                    )));
+                }
                 let writer = self.at(self.target.item());
                 Ok(Json::Array(items.iter().map(|item| writer.value(item, schema)).collect::<Result<_, _>>()?))
             }
