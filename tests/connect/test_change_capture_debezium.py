@@ -93,7 +93,7 @@ def comparable(change, prefix):
     headers = {name: None if name.endswith("runId") else value.decode() for name, value in change.headers}
     # The manual lists this header among the differences from Debezium.
     headers.pop("__vltava.textFields", None)
-    headers.pop("__vltava.sweep", None)
+    headers.pop("__vltava.marker", None)
     text = json.dumps({"key": change.key, "value": change.value, "headers": headers, "header order": list(headers)})
     record = json.loads(text.replace(prefix, "prefix"))
     payload = (record["value"] or {}).get("payload", {})

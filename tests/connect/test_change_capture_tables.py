@@ -166,7 +166,7 @@ def test_routine_maintenance_is_no_gap_and_reads_only_what_may_differ(worker, cl
 
 @pytest.mark.long
 def test_a_wider_key_is_a_gap_only_if_its_bytes_change_and_its_topic_depends_on_them(worker, database):
-    """The connector may not remove rows, so no sweep repairs that."""
+    """The connector may not remove rows, so no erasure repairs that."""
     schemas = {"key.converter": "org.apache.kafka.connect.json.JsonConverter"}
     single = {"topic.creation.default.partitions": 1, "topic.creation.default.replication.factor": 1}
     single |= {"topic.creation.default.cleanup.policy": "delete", "skipped.operations": "t"}
@@ -404,7 +404,7 @@ def test_a_key_that_keeps_its_values_is_a_gap_only_if_the_topic_depends_on_its_b
     for case, (kind, _, partitions, _) in cases.items():
         sources[case].sql(f"CREATE TABLE t (id {kind} PRIMARY KEY, n int); INSERT INTO t VALUES ('{7:032}', 0)")
         topics = {"topic.creation.default.partitions": partitions, "topic.creation.default.replication.factor": 1}
-        # No sweep repairs the topic of a connector that may not remove rows.
+        # No erasure repairs the topic of a connector that may not remove rows.
         keeping = {"topic.creation.default.cleanup.policy": "delete", "skipped.operations": "t"}
         reconfigure(worker, sources[case], names[case], topics | keeping)
     for case, (_, migration, _, _) in cases.items():

@@ -27,6 +27,12 @@ MIGRATIONS = {
         f"{RENAME}; CREATE TABLE t_2 PARTITION OF t FOR VALUES FROM (2) TO (99)",
         True,
     ),
+    "inherited": (
+        f"CREATE TABLE base {COLUMNS}; CREATE TABLE t (PRIMARY KEY (id)) INHERITS (base)",
+        {"column.exclude.list": "public.base.ssn"},
+        "ALTER TABLE base RENAME ssn TO tax; CREATE TABLE u (PRIMARY KEY (id)) INHERITS (t); INSERT INTO u VALUES (2)",
+        True,
+    ),
     "root": (PARTITIONED, {"column.exclude.list": "public.t_1.ssn", "table.include.list": "public.t"}, RENAME, True),
     "listed": (
         f"CREATE TABLE t {COLUMNS}; CREATE PUBLICATION dbz_publication FOR TABLE t (id, ssn, note)",
@@ -86,6 +92,20 @@ def test_a_renamed_column_stays_withheld_until_its_rule_is_removed(worker, clust
     source.sql("INSERT INTO u VALUES (4)")
     catch_up(worker, source, name)
     assert SECRET in str(read(cluster, name))
+
+
+def test_a_reset_of_the_offsets_releases_no_renamed_column(worker, cluster, source, name):
+    source.sql(f"{PLAIN}; INSERT INTO t VALUES (1); CREATE TABLE other (ssn text)")
+    reconfigure(worker, source, name, {"column.exclude.list": ".*ssn"})
+    catch_up(worker, source, name)
+    stop(worker, source, name)
+    source.sql(f"{RENAME}; INSERT INTO t VALUES (2)")
+    for _ in range(2):
+        assert worker.call("DELETE", f"/connectors/{name}/offsets")[0] == 200
+    switch(worker, name, "resume")
+    catch_up(worker, source, name)
+    assert notes(cluster, name) == {1: "shown", 2: "shown"}
+    assert len(worker.call("GET", f"/connectors/{name}/offsets")[1]["offsets"]) == 1
 
 
 @pytest.mark.long

@@ -94,7 +94,7 @@ def reconfigure(worker, settings):
 
 
 def router(topic):
-    settings = {"type": "org.apache.kafka.connect.transforms.RegexRouter", "regex": ".*public.*", "replacement": topic}
+    settings = {"type": "org.apache.kafka.connect.transforms.RegexRouter", "regex": r".*\.(public|s)\..*", "replacement": topic}
     return {"transforms": "r"} | {f"transforms.r.{name}": value for name, value in settings.items()}
 
 
@@ -176,21 +176,70 @@ def test_an_archive_loses_no_row_until_its_user_has_chosen(make_worker, source, 
 
 
 @pytest.mark.long(except_ids=["topics"])
-@pytest.mark.parametrize("case", ["topics", "router"])
+@pytest.mark.parametrize("case", ["topics", "router", "source_table"])
 def test_a_shared_target_is_not_emptied(make_worker, cluster, database, case):
     name = f"not_emptied_{case}"
     source, copy = database.create(name), database.create(f"{name}_copy")
-    source.sql(f"{TABLE}; CREATE TABLE u (LIKE t INCLUDING ALL); INSERT INTO u VALUES (100)")
+    source.sql(f"{TABLE}; CREATE SCHEMA s; CREATE TABLE s.t (LIKE t INCLUDING ALL); INSERT INTO s.t VALUES (100)")
     create_topic(cluster, topic := f"{name}.public.t")
     worker = make_worker().start(capture(source, name, router(topic) if case == "router" else {}))
     wait_for_offset(worker, name)
-    topics = topic if case == "router" else f"{topic},{name}.public.u"
-    worker.create(default_sink(copy, topics, f"{name}_sink") | {"truncate.enabled": "true"})
+    topics = topic if case == "router" else f"{topic},{name}.s.t"
+    table = {"collection.name.format": "${source.table}"} if case == "source_table" else {}
+    worker.create(default_sink(copy, topics, f"{name}_sink") | table | {"truncate.enabled": "true"})
     expect_rows(copy, "SELECT count(*) FROM t", "10")
     expire(cluster, topic, 5)
-    source.sql("INSERT INTO u VALUES (101); TRUNCATE t")
+    source.sql("INSERT INTO s.t VALUES (101); TRUNCATE t")
     expect_failure(worker, f"{name}_sink", "others fill the same target")
     assert copy.sql("SELECT count(*) FROM t WHERE id <= 100") == "10"
+
+
+def test_a_reread_empties_no_table(make_worker, cluster, source, copy, name):
+    source.sql(TABLE)
+    create_topic(cluster, topic := f"{name}.public.t")
+    settings = default_sink(copy, topic, f"{name}_sink") | {"truncate.enabled": "true"}
+    worker = make_worker().start(capture(source, name), settings)
+    expect_rows(copy, "SELECT count(*) FROM t", "9")
+    expire(cluster, topic, 5)
+    copy.sql("INSERT INTO t VALUES (100)")
+    reread(worker, source, name)
+    expect_failure(worker, settings["name"], "empty it and restart this task")
+    assert copy.sql("SELECT count(*) FROM t") == "10"
+    copy.sql("TRUNCATE t")
+    survey(worker, settings["name"])
+    expect_equal(worker, source, copy, settings["name"])
+
+
+@pytest.mark.long
+def test_one_reread_does_not_repair_a_topic_of_several_tables(make_worker, cluster, source, copy, name):
+    source.sql(f"{TABLE}; CREATE TABLE u (LIKE t INCLUDING ALL); INSERT INTO u VALUES (100)")
+    worker = make_worker().start(capture(source, name, router(name)))
+    wait_for_offset(worker, name)
+    expire(cluster, name, 10)
+    reread(worker, source, name)
+    worker.create(default_sink(copy, name, late := f"{name}_sink"))
+    expect_failure(worker, late, "goes on at offset 10", "run it for each")
+    subprocess.run([binary(), "connect", "snapshot", name, "public.u", "--url", worker.url], check=True)
+    switch(worker, late, "stop")
+    position = {"partition": {"kafka_topic": name, "kafka_partition": 0}, "offset": {"kafka_offset": 10}}
+    assert worker.call("PATCH", f"/connectors/{late}/offsets", {"offsets": [position]})[0] == 200
+    switch(worker, late, "resume")
+    expect_rows(copy, "SELECT count(*) FROM t", "10")
+    source.sql("INSERT INTO t VALUES (10)")
+    expect_rows(copy, "SELECT count(*) FROM t", "11")
+
+
+@pytest.mark.long
+def test_a_table_that_loses_its_key_names_the_remedy(make_worker, cluster, source, name):
+    source.sql(TABLE)
+    worker = make_worker().start(capture(source, name))
+    wait_for_offset(worker, name)
+    source.sql("ALTER TABLE t DROP CONSTRAINT t_pkey; INSERT INTO t VALUES (10)")
+    expect_failure(worker, name, "cleanup.policy=delete")
+    change = ["configs", "set", "topic", f"{name}.public.t", "cleanup.policy=delete", "-b", cluster.bootstrap]
+    subprocess.run([binary(), *change], check=True)
+    survey(worker, name)
+    catch_up(worker, source, name)
 
 
 def test_a_reread_removes_no_versions_from_a_history(make_worker, source, copy, name):

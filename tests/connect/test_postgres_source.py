@@ -6,6 +6,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+from changes import expect_failure, expect_warnings, switch
 from test_postgres import PLAIN_JSON, source
 
 from harness.connect import TIMEOUT
@@ -144,6 +145,31 @@ def test_wide_rows_take_little_memory(make_worker, database, name):
     assert peak_kb - code_kb < 20_000
 
 
+def test_an_excluded_table_stays_withheld_through_a_rename_and_a_reset(make_worker, cluster, database, name):
+    origin = database.create(name)
+    origin.sql("""CREATE TABLE shown (id int PRIMARY KEY); INSERT INTO shown VALUES (1);
+        CREATE TABLE secret (LIKE shown); INSERT INTO secret VALUES (1); CREATE TABLE dropped (LIKE shown)""")
+    settings = source(origin, "", name=name, topic_prefix=name, table_blacklist="secrets", **BY_ID)
+
+    def reconfigure(changes):
+        return worker.call("PUT", f"/connectors/{name}/config", settings | changes)[0]
+
+    worker = make_worker(PLAIN_JSON).start(settings)
+    expect_failure(worker, name, "secrets in table.blacklist matches no table")
+    assert reconfigure({"column.exclude.list": "public.shown.id"}) == 400
+    assert reconfigure({"table.blacklist": "secret,dropped"}) == 200
+    assert ids(cluster, f"{name}shown", 1) == [1]
+    switch(worker, name, "stop")
+    origin.sql("ALTER TABLE secret RENAME TO renamed; DROP TABLE dropped")
+    assert worker.call("DELETE", f"/connectors/{name}/offsets")[0] == 200
+    switch(worker, name, "resume")
+    assert ids(cluster, f"{name}shown", 2) == [1, 1]
+    expect_warnings(worker, name, '"renamed" stays withheld')
+    assert not cluster.topic(f"{name}renamed")
+    assert reconfigure({"table.blacklist": "dropped"}) == 200
+    assert ids(cluster, f"{name}renamed", 1) == [1]
+
+
 @pytest.mark.long
 def test_usual_settings(make_worker, cluster, database, name):
     database.sql(f"""CREATE SCHEMA {name}; SET search_path = {name};
@@ -153,7 +179,7 @@ def test_usual_settings(make_worker, cluster, database, name):
         CREATE TABLE p1 PARTITION OF p FOR VALUES FROM (0) TO (9); INSERT INTO p VALUES (1)""")
     january, july = 1704153600000, 1719878400000
     tuned = f"{database.url}?reWriteBatchedInserts=true&connectTimeout=10&options=-c%20work_mem=8MB"
-    by_pattern = {"table_whitelist": "", "table_include_list": rf"{name}\..*", "table_exclude_list": ".*p,.*later"}
+    by_pattern = {"table_whitelist": "", "table_include_list": rf"{name}\..*", "table_exclude_list": ".*p"}
     in_millis = BY_TIME | {"timestamp_granularity": "connect_logical"}
     cases = [
         ({"connection_url": tuned, "connection_sslmode": "require", "catalog_pattern": "postgres"}, "id", [1, 2]),

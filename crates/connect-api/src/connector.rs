@@ -8,8 +8,8 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 
 use crate::format::FormatCheck;
+use crate::marker::Destinations;
 use crate::redelivery::Recoverable;
-use crate::sweep::Destinations;
 use crate::table_sink::TableSink;
 use crate::{Config, ConfigError, Offsets, Record, Setting, SinkError};
 
@@ -51,6 +51,12 @@ pub trait Source: Send + Sized + 'static {
 
     #[doc(hidden)]
     fn attach_destinations(&mut self, _destinations: Arc<dyn Destinations>) {}
+
+    /// What a reset of these offsets leaves. It must hold no position.
+    #[doc(hidden)]
+    fn kept_at_reset(&self, _offsets: &Offsets) -> Offsets {
+        Offsets::default()
+    }
 
     /// Measures the bytes of write-ahead log that a database keeps for the connector, also without a task.
     fn retained_wal(&self) -> Option<BoxStream<'static, Option<u64>>> {

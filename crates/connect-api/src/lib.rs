@@ -11,13 +11,13 @@ mod data;
 mod file_access;
 #[doc(hidden)]
 pub mod format;
+pub mod marker;
 pub mod mask;
 pub mod number;
 mod offsets;
 pub mod redelivery;
 mod sink_error;
 pub mod spelling;
-pub mod sweep;
 pub mod table_sink;
 #[doc(hidden)]
 pub mod text_fields;

@@ -51,6 +51,12 @@ impl Offsets {
         self.entries.retain(|_, entry| !entry.offset.is_null());
     }
 
+    /// The offset of one partition, if it has one.
+    #[doc(hidden)]
+    pub fn only(&self, partition: Value) -> Self {
+        Self::from(Vec::from_iter(self.get(&partition).map(|offset| Entry { partition, offset: offset.clone() })))
+    }
+
     /// The changes that delete all these offsets.
     #[doc(hidden)]
     pub fn deletions(mut self) -> Self {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use vltava_connect_api::format::FormatCheck;
+use vltava_connect_api::marker::Destinations;
 use vltava_connect_api::redelivery::Recoverable;
-use vltava_connect_api::sweep::Destinations;
 use vltava_connect_api::table_sink::TableSink;
 use vltava_connect_api::{
     Config, ConfigError, JAVA_WORKERS, KeyCheck, Offsets, Record, Setting, Sink, SinkError, Source, SourceBatch,
@@ -110,6 +110,7 @@ pub(crate) trait AnySource: Send {
     fn attach(&mut self, worker: &Config, is_exactly_once: bool, key_check: KeyCheck, key_bytes_check: KeyCheck);
     fn attach_format_check(&mut self, check: FormatCheck);
     fn attach_destinations(&mut self, destinations: Arc<dyn Destinations>);
+    fn kept_at_reset(&self, offsets: &Offsets) -> Offsets;
     fn on_commit(&mut self, offsets: &Offsets);
     fn on_stop(&mut self, committed: &Offsets) -> Offsets;
     fn retained_wal(&self) -> Option<BoxStream<'static, Option<u64>>>;
@@ -136,6 +137,10 @@ impl<S: Source> AnySource for S {
 
     fn attach_destinations(&mut self, destinations: Arc<dyn Destinations>) {
         Source::attach_destinations(self, destinations);
+    }
+
+    fn kept_at_reset(&self, offsets: &Offsets) -> Offsets {
+        Source::kept_at_reset(self, offsets)
     }
 
     fn on_commit(&mut self, offsets: &Offsets) {

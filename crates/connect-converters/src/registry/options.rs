@@ -201,11 +201,7 @@ impl Mapping {
 
     /// Connect's type or the format holds less than the value. If that is allowed, it is logged once for each field and kind.
     pub(super) fn check_loss(&self, field: &str, loss: &'static str) -> anyhow::Result<()> {
-        ensure!(
-            self.allows_loss,
-            "field {:?} {loss}; to accept that, set {LOSSY}=true",
-            format!("{field:.100}")
-        );
+        ensure!(self.allows_loss, "field {:?} {loss}; to accept that, set {LOSSY}=true", format!("{field:.100}"));
         self.warn_once(field, loss);
         Ok(())
     }

@@ -47,12 +47,12 @@ pub(super) struct Topic {
     /// By partition, a time before which no tombstone was written that the sink has yet to apply.
     pub(super) current_ms: BTreeMap<i32, i64>,
     /// By the checksum of a source's table, its last marker that was applied.
-    pub(super) sweeps: BTreeMap<u32, Swept>,
+    pub(super) markers: BTreeMap<u32, AppliedMarker>,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct Swept {
-    pub(super) marker_offset: i64,
+pub(super) struct AppliedMarker {
+    pub(super) offset: i64,
     /// The sink has no row that its table wrote last before these offsets.
     pub(super) cut: Vec<i64>,
 }

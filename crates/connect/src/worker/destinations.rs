@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use vltava_client::{ProducerRecord, admin};
-use vltava_connect_api::sweep::{Cut, Destinations, Marker};
+use vltava_connect_api::marker::{Cut, Destinations, Marker};
 use vltava_protocol::messages::WireId as _;
 use vltava_types::{ErrorCode, TopicId};
 

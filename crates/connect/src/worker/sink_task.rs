@@ -1,6 +1,6 @@
 //! Consumes a sink's topics, and commits the offsets of the records that the sink has flushed.
 
-mod sweep;
+mod markers;
 mod tables;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +12,7 @@ use vltava_client::consumer::{ConsumeError, OffsetAndMetadata, OffsetReset, Posi
 use vltava_client::{Consumer, ConsumerEvent, ConsumerRecord, Start, TopicPartition};
 use vltava_connect_api::change_event::{Envelope, Operation};
 use vltava_connect_api::format::Inexact;
-use vltava_connect_api::sweep::Marker;
+use vltava_connect_api::marker::Marker;
 use vltava_connect_api::table_sink::MissingValue;
 use vltava_connect_api::{Record, SinkError, SourceBatch};
 use vltava_connect_converters::RegistryFailure;
@@ -188,7 +188,7 @@ impl SinkTask<'_> {
         let context = self.context;
         tokio::select! {
             biased;
-            swept = self.sweep(&polled[index..]) => swept.map_err(|error| Stopped { index, error })?,
+            applied = self.on_marker(&polled[index..]) => applied.map_err(|error| Stopped { index, error })?,
             () = context.stopped() => return Ok(Processed::Interrupted),
         }
         Ok(Processed::Completely)

@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use tokio::time::{Instant, timeout};
-use vltava_client::ProducerRecord;
+use vltava_client::{ProduceError, ProducerRecord};
 use vltava_connect_api::change_event::{Envelope, Operation};
-use vltava_connect_api::sweep::Marker;
+use vltava_connect_api::marker::Marker;
 use vltava_connect_api::{InvalidRecord, Offsets, Position, Positions, Record, Rejection, SourceBatch, Value};
 use vltava_connect_converters::RegistryFailure;
 use vltava_host::clock;
+use vltava_types::ErrorCode;
 
 use super::accepted::{self, Accepted};
 use super::checked_producer::LateRefusal;
@@ -358,7 +359,10 @@ impl SourceTask<'_> {
             delivery.sent_end = index + 1;
             return Ok(());
         };
-        let cause = format!("topic {} refused its {} bytes: {refusal}", record.topic, accepted::size(&record));
+        let mut cause = format!("topic {} refused its {} bytes: {refusal}", record.topic, accepted::size(&record));
+        if record.key.is_none() && refusal == ProduceError::Refused(ErrorCode::InvalidRecord) {
+            cause.push_str("; it has no key, so give it one, or set the topic's cleanup.policy=delete");
+        }
         let rejection = delivery.rejection(index, &record.topic, cause);
         if !has_company {
             self.is_covered = was_covered;

@@ -1,4 +1,4 @@
-//! Decides which rows a [`Marker`](vltava_connect_api::sweep::Marker) removes, from the records around its cut.
+//! Decides which rows a [`Marker`](vltava_connect_api::marker::Marker) removes, from the records around its cut.
 
 use std::collections::{HashMap, HashSet};
 

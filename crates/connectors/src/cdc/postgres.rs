@@ -24,5 +24,5 @@ mod snapshot;
 pub(crate) mod start;
 mod stream;
 mod survey;
-mod sweep;
+mod topics;
 mod withholding;

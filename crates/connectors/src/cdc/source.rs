@@ -6,11 +6,12 @@ use anyhow::Context as _;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use serde_json::Value;
+use serde::Deserialize as _;
+use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use vltava_connect_api::format::FormatCheck;
-use vltava_connect_api::sweep::Destinations;
+use vltava_connect_api::marker::Destinations;
 use vltava_connect_api::{Config, ConfigError, KeyCheck, Offsets, Setting, Source, SourceBatch};
 use vltava_connect_converters::{self as converter, Converter};
 
@@ -25,6 +26,8 @@ use super::postgres::start::{self, Started};
 use super::records::events::Events;
 use super::records::options::Options;
 use super::settings::SETTINGS;
+use super::withholding::Kept;
+use super::withholding::rules::Rules;
 
 const REPLACES_NULLS: &str = "value.converter.replace.null.with.default";
 
@@ -49,6 +52,8 @@ pub struct ChangeSource {
 struct Requests {
     signals: Vec<Signal>,
     clears_gaps: bool,
+    /// What a reset of the offsets has left.
+    kept: Option<Kept>,
     partitions: Vec<Value>,
     /// Whether the connector's committed offset has the signals, so that the partitions can be deleted.
     is_taken: bool,
@@ -132,6 +137,8 @@ impl Source for ChangeSource {
                 let gaps = own.as_mut().and_then(|offset| offset.get_mut("vltava_gaps"));
                 gaps.filter(|gaps| **gaps == request["gaps"]).map(Value::take);
                 self.requests.clears_gaps = true;
+            } else if *partition == self.kept_partition() {
+                self.requests.kept = Some(Kept::deserialize(request)?);
             } else {
                 continue;
             }
@@ -139,6 +146,19 @@ impl Source for ChangeSource {
         }
         self.state = State::New(own.as_ref().map(stored::decode).transpose()?.map(Box::new));
         Ok(())
+    }
+
+    /// Without the memory, the next snapshot would publish the withheld columns that were renamed.
+    fn kept_at_reset(&self, offsets: &Offsets) -> Offsets {
+        let mut kept = offsets.only(self.kept_partition());
+        let has_rules = Rules::new(&self.config).is_ok_and(|rules| !rules.is_empty());
+        if let Some(own) = offsets.get(&partition(&self.prefix))
+            && let Ok(memory) = Kept::deserialize(own)
+            && has_rules
+        {
+            kept.insert(self.kept_partition(), json!(memory));
+        }
+        kept
     }
 
     async fn poll(&mut self) -> anyhow::Result<SourceBatch> {
@@ -197,6 +217,10 @@ impl Source for ChangeSource {
 }
 
 impl ChangeSource {
+    fn kept_partition(&self) -> Value {
+        json!({"vltava_withheld": self.prefix})
+    }
+
     fn start(&self, stored: Option<Offset>) -> anyhow::Result<Starting> {
         let mut options = Options::new(&self.config)?;
         options.policy.is_exactly_once = self.is_exactly_once;
@@ -207,12 +231,13 @@ impl ChangeSource {
         let check = self.format_check.clone();
         let ((waits, wait), signals) = (watch::channel(None), self.requests.signals.clone());
         let destinations = self.destinations.clone().context("the source is not attached to a worker")?;
+        let kept = self.requests.kept.clone();
         let outcome = async move {
             options.modes.format = start::choose_format(&database, &options, stored.as_ref(), check.as_ref()).await?;
             let options = Arc::new(options);
             let events = Events::new(Arc::clone(&options), header_converter)?;
             let mut batch = SourceBatch::default();
-            let request = start::Request { options, database, events, destinations, signals, waits };
+            let request = start::Request { options, database, events, destinations, signals, kept, waits };
             Ok((request.start(stored, &mut batch).await?, batch))
         };
         Ok(Starting { outcome: outcome.boxed(), wait, shown: None })

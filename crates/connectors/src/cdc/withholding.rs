@@ -22,7 +22,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::machine::position::Lsn;
 use super::machine::stored::{self, OffsetError};
 use super::records::definition::TableName;
-pub(crate) use facts::{CatalogTable, Past};
+pub(crate) use facts::{CatalogTable, Kept, Past};
 use memory::Memory;
 use rules::Rules;
 use treatment::Treatment;
@@ -99,7 +99,14 @@ impl Withholding {
     /// Remembers that the stream has shown a table under a name that the rules exclude.
     pub(crate) fn note_name(&self, oid: u32, name: &TableName) {
         if self.rules.exclude(name) {
-            let table = CatalogTable { oid, name: name.clone(), parent: None, is_partitioned: false, columns: vec![] };
+            let table = CatalogTable {
+                oid,
+                name: name.clone(),
+                parent: None,
+                bases: vec![],
+                is_partitioned: false,
+                columns: vec![],
+            };
             self.state().observe(&self.rules, &[table]);
         }
     }

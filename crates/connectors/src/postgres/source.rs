@@ -3,6 +3,7 @@
 pub(super) mod blind_spots;
 pub(super) mod columns;
 pub(super) mod cursor;
+mod exclusions;
 pub(super) mod horizon;
 pub(super) mod identity;
 pub(super) mod probe;
@@ -10,6 +11,7 @@ pub(super) mod result_columns;
 pub(super) mod samples;
 pub(super) mod select;
 pub(super) mod storage;
+pub(super) mod table;
 pub(super) mod tables;
 
 use std::collections::{HashMap, HashSet, VecDeque};
@@ -32,7 +34,8 @@ use identity::{Identity, Verdict};
 use samples::Covered;
 use select::{Attribute, Mode, Order, Place, stored_format, with_format};
 use storage::{File, Storage};
-use tables::{Selection, Table};
+use table::Table;
+use tables::Selection;
 
 const MAX_IDLE_WAIT: Duration = Duration::from_millis(500);
 
@@ -221,7 +224,11 @@ impl Source for PostgresSource {
         }
         self.reader.format = offsets.iter().find_map(|(_, offset)| stored_format(offset));
         self.reader.offsets = offsets.clone();
-        Ok(())
+        self.reader.selection.exclusions.resume(offsets)
+    }
+
+    fn kept_at_reset(&self, offsets: &Offsets) -> Offsets {
+        offsets.only(exclusions::partition())
     }
 
     async fn poll(&mut self) -> anyhow::Result<SourceBatch> {
@@ -254,10 +261,11 @@ impl Reader {
             }
         } else if self.next_round <= Instant::now() {
             self.next_round = Instant::now() + self.poll_interval;
-            self.round = self.selection.tables(client).await?.into_iter().map(Arc::new).collect();
+            self.round = self.selection.tables(client, &mut batch).await?.into_iter().map(Arc::new).collect();
             if self.format.is_none() && !self.round.is_empty() {
                 let topics = self.round.iter().map(|table| table.topic.to_string()).collect();
-                self.format = Some(Format::choose(!self.offsets.is_empty(), topics, self.format_check.as_ref()).await?);
+                let has_offsets = exclusions::has_positions(&self.offsets);
+                self.format = Some(Format::choose(has_offsets, topics, self.format_check.as_ref()).await?);
             }
             (self.waiting, self.is_recheck) = (Vec::new(), false);
             let relations: HashSet<_> = self.round.iter().map(|table| &table.relation).collect();

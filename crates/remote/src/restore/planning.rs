@@ -227,7 +227,11 @@ impl Restorer<'_> {
 }
 
 /// A default of the source becomes the topic's own config only if this cluster's differs.
-fn configs(document: &TopicDocument, defaults: &BTreeMap<String, String>, overrides: BTreeMap<String, String>) -> BTreeMap<String, String> {
+fn configs(
+    document: &TopicDocument,
+    defaults: &BTreeMap<String, String>,
+    overrides: BTreeMap<String, String>,
+) -> BTreeMap<String, String> {
     let inherited = document.defaults.iter().filter(|(name, value)| defaults.get(*name) != Some(value));
     let own = document.configs.iter().filter(|(name, _)| copy_class(name) != CopyClass::Placement);
     inherited.chain(own).map(|(name, value)| (name.clone(), value.clone())).chain(overrides).collect()

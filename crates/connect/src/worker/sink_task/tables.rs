@@ -9,7 +9,7 @@ use serde_json::json;
 use vltava_client::consumer::{OffsetAndMetadata, OffsetReset};
 use vltava_client::{ConsumerRecord, Start, TopicPartition, admin};
 use vltava_connect_api::change_event::{self, Envelope};
-use vltava_connect_api::sweep::{self, Marker};
+use vltava_connect_api::marker::{self, Marker};
 use vltava_connect_api::table_sink::{StoredOffset, TableSink};
 use vltava_connect_api::{InvalidRecord, Record, text_fields};
 use vltava_host::{clock, random};
@@ -251,7 +251,8 @@ impl SinkTask<'_> {
                 match doubt {
                     Doubt::Compacted => "; or else empty the table, and reset this connector's offsets",
                     Doubt::Deleted | Doubt::Recreated =>
-                        "; to accept the loss, set that offset (PATCH /connectors/NAME/offsets)",
+                        "; if several tables fill the topic, run it for each, and then set that offset \
+                         (PATCH /connectors/NAME/offsets); to accept the loss, only set the offset",
                 }
             );
             self.copy.partitions.entry(partition.clone()).and_modify(|state| state.doubt = Some(doubt));
@@ -296,7 +297,8 @@ impl SinkTask<'_> {
         Ok(doubt)
     }
 
-    /// Whether the topic has all of a reread that follows the missed records.
+    /// Whether the topic has all of a reread that follows the missed records. It does not show which of several tables
+    /// have had such records.
     async fn has_later_reread(
         &mut self,
         partition: &TopicPartition,
@@ -307,7 +309,7 @@ impl SinkTask<'_> {
         if doubt == Doubt::Compacted {
             self.forget_history(&partition.topic);
         }
-        let markers = TopicPartition::new(&partition.topic, sweep::PARTITION);
+        let markers = TopicPartition::new(&partition.topic, marker::PARTITION);
         let starts = self.consumer.offsets(&partition.topic, admin::EARLIEST).await?;
         let ends = self.consumer.offsets(&partition.topic, admin::LATEST).await?;
         let Some((start, end)) = starts.get(&markers).zip(ends.get(&markers)) else { return Ok(false) };
@@ -315,10 +317,11 @@ impl SinkTask<'_> {
             Doubt::Deleted | Doubt::Recreated => starts.get(partition).map_or(0, |start| start.0),
             Doubt::Compacted => first.offset.0,
         };
-        let ranges: Ranges = [(sweep::PARTITION, start.0..end.0)].into();
+        let ranges: Ranges = [(marker::PARTITION, start.0..end.0)].into();
         let mut scan = Scan::new(&self.context.clients, &partition.topic, ranges);
         while let Some(records) = scan.next().await? {
-            for start in records.iter().filter_map(|record| Marker::of(&record.headers)?.start) {
+            let markers = records.iter().filter_map(|record| Marker::of(&record.headers));
+            for start in markers.filter(|marker| !marker.is_shared).filter_map(|marker| marker.start) {
                 if start.offsets.get(partition.partition as usize).copied().unwrap_or(0) >= missed_end {
                     return Ok(true);
                 }
@@ -345,7 +348,7 @@ impl SinkTask<'_> {
     fn forget_history(&mut self, topic: &str) {
         if let Some(topic) = self.copy.durable.topics.get_mut(topic) {
             topic.lacks_history = true;
-            topic.sweeps.clear();
+            topic.markers.clear();
         }
     }
 

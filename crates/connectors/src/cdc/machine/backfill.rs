@@ -8,7 +8,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
-use vltava_connect_api::sweep::Cut;
+use vltava_connect_api::marker::Cut;
 
 use super::cursor::Bound;
 use super::position::Lsn;
@@ -38,12 +38,12 @@ pub(crate) struct Backfill {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) last: Option<Bound>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) sweep: Option<Sweep>,
+    pub(crate) erasure: Option<Erasure>,
 }
 
 /// Ends a backfill with a marker, at which a target removes the rows that have had no record since `start`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Sweep {
+pub(crate) struct Erasure {
     /// Follows every record from before the backfill, and precedes its first chunk.
     pub(crate) start: Option<Cut>,
     /// Whether rows are known to be gone, so that it is a gap if no marker follows.

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use vltava_connect_api::sweep::Cut;
+use vltava_connect_api::marker::Cut;
 
-use super::backfill::{Backfill, Sweep, Task};
+use super::backfill::{Backfill, Erasure, Task};
 use super::cursor::{Bound, Cursor, Key};
 use super::ledger::{Ledger, Notice, PendingSurvey};
 use super::offset::{Offset, SENDING};
@@ -107,8 +107,8 @@ pub(crate) enum Step {
     Commit,
     /// Looks up the end of a table's topic: [`Machine::on_cut`].
     Cut(u32),
-    /// Writes the marker that ends a table's backfill: [`Machine::on_sweep`].
-    Sweep(u32, Cut),
+    /// Writes the marker that ends a table's backfill: [`Machine::on_erasure`].
+    Erasure(u32, Cut),
     Idle,
 }
 
@@ -261,15 +261,15 @@ impl Machine {
         }
         match (self.backfill_task(), self.ledger.offset.backfills.queue.front()) {
             (Some(Task::ListWriters), Some(backfill)) => Step::ListWriters(backfill.table),
-            (Some(Task::ReadChunk), Some(Backfill { table, sweep: Some(Sweep { start: None, .. }), .. })) => {
+            (Some(Task::ReadChunk), Some(Backfill { table, erasure: Some(Erasure { start: None, .. }), .. })) => {
                 if self.reported.is_committed {
                     return Step::Cut(*table);
                 }
                 self.reported.needs_commit = true;
                 Step::Commit
             }
-            (Some(Task::Finish), Some(Backfill { table, sweep: Some(Sweep { start: Some(start), .. }), .. })) => {
-                Step::Sweep(*table, start.clone())
+            (Some(Task::Finish), Some(Backfill { table, erasure: Some(Erasure { start: Some(start), .. }), .. })) => {
+                Step::Erasure(*table, start.clone())
             }
             (Some(Task::ReadChunk), Some(backfill)) => Step::ReadChunk(backfill.clone(), self.ledger.reader.streamed()),
             (Some(Task::Finish), _) => {
@@ -566,14 +566,14 @@ impl Machine {
 
     pub(crate) fn on_cut(&mut self, start: Cut) {
         let backfill = self.ledger.offset.backfills.queue.front_mut().expect("a backfill is running");
-        backfill.sweep.as_mut().expect("it sweeps").start = Some(start);
+        backfill.erasure.as_mut().expect("it has an erasure").start = Some(start);
         self.ledger.revision += 1;
     }
 
-    pub(crate) fn on_sweep(&mut self, has_marker: bool) {
+    pub(crate) fn on_erasure(&mut self, has_marker: bool) {
         if !has_marker {
             let backfill = self.ledger.offset.backfills.queue[0].clone();
-            self.ledger.abandon_sweep(&backfill, "no marker can have a key of its type");
+            self.ledger.abandon_erasure(&backfill, "no marker can have a key of its type");
         }
         self.ledger.end_backfill(None);
         self.reported.needs_commit = true;

@@ -1,11 +1,11 @@
 //! Keeps the offset's state for each table: turns surveys and signals into backfills and gaps.
 //!
 //! Invariant: every difference between a table's stored state and the catalog becomes a backfill or a recorded gap. It
-//! is only a warning if routine maintenance explains it, and the table or the settings allow no sweep.
+//! is only a warning if routine maintenance explains it, and the table or the settings allow no erasure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::backfill::{Backfill, Reader, Sweep};
+use super::backfill::{Backfill, Erasure, Reader};
 use super::offset::{Offset, SharedTables};
 use super::position::Lsn;
 use super::sightings::{Sighting, Sightings};
@@ -36,7 +36,7 @@ pub(crate) struct Ledger {
     known_end: Lsn,
     /// Those of the start, or of the last survey that was applied.
     labels: BTreeSet<u32>,
-    /// Only then may a backfill end with a sweep.
+    /// Only then may a backfill end with an erasure.
     pub(crate) removes_rows: Option<bool>,
 }
 
@@ -192,9 +192,9 @@ impl Ledger {
             self.set_tables(tables);
         }
         self.settle(others, |_| true);
-        // A sweep's cut must not precede a truncation, which a target that replays from there would have to repeat.
+        // An erasure's cut must not precede a truncation, which a target that replays from there would have to repeat.
         let running = self.offset.backfills.queue.front().filter(|backfill| truncated.contains(&backfill.table));
-        if let Some(&Backfill { table, sweep: Some(Sweep { start: Some(_), .. }), .. }) = running {
+        if let Some(&Backfill { table, erasure: Some(Erasure { start: Some(_), .. }), .. }) = running {
             self.request(Backfill { table, ..Backfill::default() });
         }
     }
@@ -223,42 +223,42 @@ impl Ledger {
     }
 
     /// For a backfill that ends without its marker.
-    pub(crate) fn abandon_sweep(&mut self, backfill: &Backfill, cause: &str) {
+    pub(crate) fn abandon_erasure(&mut self, backfill: &Backfill, cause: &str) {
         let name = self.name(backfill.table);
         let text = format!("targets may keep rows that table {name} no longer has, because {cause}");
-        match backfill.sweep {
-            Some(Sweep { is_required: true, .. }) => self.report_gap(&text, [name].into(), false),
+        match backfill.erasure {
+            Some(Erasure { is_required: true, .. }) => self.report_gap(&text, [name].into(), false),
             Some(_) => self.notices.push(Notice::Warning(text)),
             None => {}
         }
     }
 
     /// Whether the connector may read a table unasked, and then have targets remove its other rows.
-    fn may_sweep(&self, table: u32) -> bool {
+    fn may_erase(&self, table: u32) -> bool {
         let is_streamed = self.offset.tables().is_some_and(|tables| tables.is_streamed(table));
         is_streamed && self.removes_rows == Some(true) && !self.restricted.contains_key(&table)
     }
 
-    fn request_sweep(&mut self, table: u32, is_required: bool) {
-        self.request(Backfill { table, sweep: Some(Sweep { start: None, is_required }), ..Backfill::default() });
+    fn request_erasure(&mut self, table: u32, is_required: bool) {
+        self.request(Backfill { table, erasure: Some(Erasure { start: None, is_required }), ..Backfill::default() });
     }
 
     /// Reads all tables again. The doubt is a gap for those that cannot be.
     fn settle_doubt(&mut self, streamed: &BTreeSet<u32>) {
         let Some(doubt) = self.offset.doubt.take() else { return };
         self.revision += 1;
-        let (swept, others): (Vec<u32>, Vec<u32>) = streamed.iter().partition(|table| self.may_sweep(**table));
-        if swept.is_empty() || !others.is_empty() {
+        let (reread, others): (Vec<u32>, Vec<u32>) = streamed.iter().partition(|table| self.may_erase(**table));
+        if reread.is_empty() || !others.is_empty() {
             let names = others.into_iter().map(|table| self.name(table)).collect();
             self.report_gap(&doubt, names, false);
         } else {
             let cause = doubt.split(';').next().unwrap_or_default();
             self.notices.push(Notice::Progress(format!("{cause}; all tables are read again")));
         }
-        swept.into_iter().for_each(|table| self.request_sweep(table, true));
+        reread.into_iter().for_each(|table| self.request_erasure(table, true));
     }
 
-    /// The topic of a dropped or renamed table is repaired by a sweep of the table that now has its name.
+    /// The topic of a dropped or renamed table is repaired by an erasure of the table that now has its name.
     fn with_successors(&self, findings: Vec<TableDifference>) -> Vec<TableDifference> {
         let streamed = self.offset.tables().into_iter().flat_map(Tables::streamed);
         let by_name: BTreeMap<_, _> = streamed.map(|(id, state)| (state.name.as_str(), id)).collect();
@@ -266,7 +266,7 @@ impl Ledger {
         for finding in findings {
             let has_left = matches!(finding.difference, Difference::Dropped | Difference::Renamed);
             match by_name.get(finding.name.as_str()) {
-                Some(&table) if has_left && table != finding.table && self.may_sweep(table) => {
+                Some(&table) if has_left && table != finding.table && self.may_erase(table) => {
                     let name = self.name(finding.table);
                     resolved.push(TableDifference { table: finding.table, name, difference: Difference::Added });
                     resolved.push(TableDifference { table, name: finding.name, difference: Difference::Replaced });
@@ -288,9 +288,9 @@ impl Ledger {
     fn settle(&mut self, findings: Vec<TableDifference>, needs_rows: impl Fn(u32) -> bool) {
         let mut groups = BTreeMap::<_, BTreeSet<String>>::new();
         for TableDifference { table, name, difference } in findings {
-            if difference.needs_sweep() && self.may_sweep(table) {
+            if difference.needs_erasure() && self.may_erase(table) {
                 let (description, damage) = difference.describe();
-                self.request_sweep(table, matches!(damage, Damage::Known(_)));
+                self.request_erasure(table, matches!(damage, Damage::Known(_)));
                 self.notices.push(Notice::Progress(format!("table {name} {description}{BACKFILL}")));
                 continue;
             }
@@ -349,16 +349,16 @@ impl Ledger {
                 for (id, name) in self.select(texts) {
                     let filter = signal.filter(&name);
                     let has_keys = self.restricted.get(&id) != Some(&Readability::Once);
-                    let sweeps = filter.is_none() && has_keys && self.removes_rows == Some(true);
-                    let sweep = sweeps.then(Sweep::default);
-                    self.request(Backfill { table: id, filter, sweep, ..Backfill::default() });
+                    let erases = filter.is_none() && has_keys && self.removes_rows == Some(true);
+                    let erasure = erases.then(Erasure::default);
+                    self.request(Backfill { table: id, filter, erasure, ..Backfill::default() });
                 }
             }
             Action::Stop => {
                 let selected = self.select(texts);
                 let is_stopped = |backfill: &Backfill| texts.is_empty() || selected.contains_key(&backfill.table);
                 for backfill in self.offset.backfills.queue.clone().iter().filter(|backfill| is_stopped(backfill)) {
-                    self.abandon_sweep(backfill, "a signal has stopped its incremental snapshot");
+                    self.abandon_erasure(backfill, "a signal has stopped its incremental snapshot");
                 }
                 self.cancel(is_stopped);
             }
@@ -386,12 +386,12 @@ impl Ledger {
         selected
     }
 
-    /// Replaces the backfills that the new one includes, and takes over their sweeps.
+    /// Replaces the backfills that the new one includes, and takes over their erasures.
     fn request(&mut self, mut new: Backfill) {
         if new.is_whole() {
             let replaced = self.offset.backfills.queue.iter().filter(|other| other.table == new.table);
-            for sweep in replaced.filter_map(|other| other.sweep.as_ref()) {
-                new.sweep.get_or_insert_default().is_required |= sweep.is_required;
+            for erasure in replaced.filter_map(|other| other.erasure.as_ref()) {
+                new.erasure.get_or_insert_default().is_required |= erasure.is_required;
             }
         }
         let is_paused = self.offset.backfills.is_paused;

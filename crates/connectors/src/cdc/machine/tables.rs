@@ -437,8 +437,8 @@ impl Difference {
         !is_removal && !matches!(self, Self::PartitionPossiblyTruncated | Self::Unpublished | Self::Deficient(_))
     }
 
-    /// Whether a backfill that ends with a sweep repairs its damage. A sink does not change its table's key.
-    pub(crate) const fn needs_sweep(self) -> bool {
+    /// Whether a backfill that ends with an erasure repairs its damage. A sink does not change its table's key.
+    pub(crate) const fn needs_erasure(self) -> bool {
         let is_lasting = matches!(self, Self::Unpublished | Self::Deficient(_) | Self::KeyChanged);
         let has_damage = !matches!(self.describe().1, Damage::None);
         has_damage && !is_lasting && !matches!(self, Self::Dropped | Self::Renamed)

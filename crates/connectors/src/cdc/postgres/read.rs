@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use vltava_connect_api::sweep::Cut;
+use vltava_connect_api::marker::Cut;
 use vltava_connect_api::{Position, SourceBatch};
 
 use super::catalog::{self, Listed};
@@ -17,7 +17,7 @@ use super::publication::Published;
 use super::select::{definition, relation, select};
 use super::server::{self, MAY_BE_SYNCHRONOUS};
 use super::session::{Budget, Session};
-use super::sweep;
+use super::topics;
 use crate::cdc::machine::backfill::Backfill;
 use crate::cdc::machine::cursor::{Bound, Key};
 use crate::cdc::machine::{Chunk, ReadEnd};
@@ -213,9 +213,9 @@ pub(crate) async fn end_reread(
         Ok(Some((table, ..))) => {
             let position = Position::new(format!("the end of the reread of {}", table.definition.name), None);
             batch.set_positions(move |_| position.clone());
-            let is_traceable = sweep::is_traceable(oid, &table.definition.name, session);
-            let has_marker = session.events.sweep(&table, start, is_traceable, batch);
-            session.machine.on_sweep(has_marker);
+            let marker = topics::marker(oid, &table.definition.name, Some(start), session);
+            let has_marker = session.events.end_reread(&table, &marker, batch);
+            session.machine.on_erasure(has_marker);
         }
         Ok(None) => session.machine.on_chunk(Chunk::Busy),
         Err(error) => session.machine.on_chunk(failed_chunk(error)?),

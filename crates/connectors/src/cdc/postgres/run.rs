@@ -13,7 +13,7 @@ use super::session::{POLL_TIMEOUT, Session};
 use super::snapshot::Snapshot;
 use super::stream::{self, Stream};
 use super::survey::Surveyor;
-use super::sweep;
+use super::topics;
 use crate::cdc::machine::position::Lsn;
 use crate::cdc::machine::survey::KeyConversion;
 use crate::cdc::machine::{Checkpoint, Notice, Step};
@@ -76,7 +76,7 @@ impl Run {
     pub(crate) async fn report(&mut self, batch: &mut SourceBatch, key_checks: &KeyChecks) {
         let session = &mut self.session;
         let may_compact = session.machine.offset().began_empty;
-        batch.keyed_topics.retain(|topic| may_compact && !sweep::is_shared(topic, session));
+        batch.keyed_topics.retain(|topic| may_compact && !topics::is_shared(topic, session));
         batch.gaps.iter_mut().for_each(|gap| session.machine.record_gap(gap));
         for notice in session.machine.take_notices() {
             match notice {
@@ -156,8 +156,8 @@ impl Run {
                 self.read = Read::chunk(&backfill, &streamed, session, batch).await?
             }
             Step::Commit => {}
-            Step::Cut(table) => sweep::cut(table, session).await?,
-            Step::Sweep(table, start) => read::end_reread(table, start, session, batch).await?,
+            Step::Cut(table) => topics::cut(table, session).await?,
+            Step::Erasure(table, start) => read::end_reread(table, start, session, batch).await?,
             Step::Idle => sleep(POLL_TIMEOUT).await,
         }
         Ok(())

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use vltava_connect_api::format::Inexact;
-use vltava_connect_api::sweep::Destinations;
+use vltava_connect_api::marker::Destinations;
 use vltava_connect_api::{Config, ConfigError, Offsets, Position, SourceBatch};
 
 use super::connection::Connection;

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use vltava_connect_api::SourceBatch;
 use vltava_connect_api::format::{Format, FormatCheck};
-use vltava_connect_api::sweep::Destinations;
+use vltava_connect_api::marker::Destinations;
 
 use super::catalog;
 use super::change::must_repeat;
@@ -24,7 +24,7 @@ use super::session::{Database, Session};
 use super::slot::{self, START_OVER};
 use super::snapshot::Snapshot;
 use super::survey::Surveyor;
-use super::sweep;
+use super::topics;
 use super::withholding;
 use crate::cdc::machine::offset::Offset;
 use crate::cdc::machine::position::Lsn;
@@ -34,6 +34,7 @@ use crate::cdc::machine::survey::CatalogSurvey;
 use crate::cdc::machine::{Machine, Opened};
 use crate::cdc::records::events::Events;
 use crate::cdc::records::options::Options;
+use crate::cdc::withholding::Kept;
 use crate::postgres::connection::predecessor;
 
 const MIN_SERVER_VERSION: u32 = 120_000;
@@ -48,6 +49,7 @@ pub(crate) struct Request {
     pub(crate) destinations: Arc<dyn Destinations>,
     /// Those that have arrived outside the stream.
     pub(crate) signals: Vec<Signal>,
+    pub(crate) kept: Option<Kept>,
     /// Takes a description of what the start waits for.
     pub(crate) waits: watch::Sender<Option<String>>,
 }
@@ -69,19 +71,19 @@ struct Opening<'a> {
 
 impl Request {
     pub(crate) async fn start(self, stored: Option<Offset>, batch: &mut SourceBatch) -> anyhow::Result<Started> {
-        let Self { options, database, events, destinations, signals, waits } = self;
+        let Self { options, database, events, destinations, signals, kept, waits } = self;
         let policy = options.policy;
         let mut sql = database.endpoint.connect(Protocol::Sql).await?;
         let server_version = sql.value("SHOW server_version_num", 0).await?.parse()?;
         ensure!(server_version >= MIN_SERVER_VERSION, "change capture needs PostgreSQL 12 or later");
         let began_empty = match &stored {
             Some(offset) => offset.began_empty,
-            None => !sweep::has_records(&mut sql, &options, &*destinations).await?,
+            None => !topics::has_records(&mut sql, &options, &*destinations).await?,
         };
         let mut opening =
             Opening { options: &options, database: &database, waits: &waits, sql: &mut sql, server_version };
         let (mut plan, (opened, snapshot), watchdog) = if policy.snapshot_mode == SnapshotMode::InitialOnly {
-            withholding::start(opening.sql, &options, stored.as_ref(), None).await?;
+            withholding::start(opening.sql, &options, stored.as_ref(), kept, None).await?;
             let plan = Plan::without_slot(stored);
             let opened = opening.without_slot(&plan, batch).await?;
             (plan, opened, None)
@@ -91,7 +93,7 @@ impl Request {
                 Decision::Run(plan) => plan,
                 Decision::Record(offset) => return Ok(Started::Lost(Box::new(offset))),
             };
-            withholding::start(opening.sql, &options, stored.as_ref(), plan.offset.history.as_ref()).await?;
+            withholding::start(opening.sql, &options, stored.as_ref(), kept, plan.offset.history.as_ref()).await?;
             plan.offset.signals.extend(signals);
             let opened = opening.with_slot(&plan, replication, slot, batch).await?;
             (plan, opened, Some(start_watchdog(database.endpoint.connect(Protocol::Sql).await?)))

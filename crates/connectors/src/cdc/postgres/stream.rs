@@ -16,7 +16,7 @@ use super::pgoutput::{Change, Message};
 use super::replication::{Frame, Replication};
 use super::session::{Budget, Database, POLL_TIMEOUT, Session, to_offsets};
 use super::snapshot::Snapshot;
-use super::sweep;
+use super::topics;
 use crate::cdc::machine::offset::Offset;
 use crate::cdc::machine::position::{Commit, LogicalMessage, Lsn, MessageKind, Progress};
 use crate::cdc::machine::signal::Signal;
@@ -234,8 +234,8 @@ impl Stream {
                         batch.stop_at(position, format!("table {name} was truncated, {UNCHOSEN}"));
                         continue;
                     }
-                    let is_traceable = sweep::is_traceable(oid, name, session);
-                    session.events.truncate(table, is_traceable, batch);
+                    let marker = topics::marker(oid, name, None, session);
+                    session.events.truncate(table, &marker, batch);
                 }
                 if !context.is_replay {
                     session.machine.on_truncate(&tables, count < batch.records.len());

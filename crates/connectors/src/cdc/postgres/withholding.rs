@@ -11,7 +11,7 @@ use crate::cdc::machine::position::History;
 use crate::cdc::records::definition::Definition;
 use crate::cdc::records::options::Options;
 use crate::cdc::withholding::treatment::Treatment;
-use crate::cdc::withholding::{CatalogTable, Past, Withholding};
+use crate::cdc::withholding::{CatalogTable, Kept, Past, Withholding};
 
 #[derive(Deserialize)]
 struct Schema {
@@ -23,6 +23,7 @@ pub(crate) async fn start(
     connection: &mut Connection,
     options: &Options,
     stored: Option<&Offset>,
+    kept: Option<Kept>,
     history: Option<&History>,
 ) -> anyhow::Result<()> {
     let withholding = &options.withholding;
@@ -31,13 +32,20 @@ pub(crate) async fn start(
     }
     let tables = tables(connection, withholding, "true").await?;
     let ignored = tables.iter().filter(|table| !options.may_capture(&table.name)).map(|table| table.oid);
-    let past = stored.map_or(Past::None, |stored| match stored.withheld.clone() {
-        Some(encoded) => {
-            let is_same_database = stored.history.as_ref().zip(history).is_none_or(|(a, b)| a.database == b.database);
-            Past::Recorded { encoded, is_same_database }
-        }
-        None => Past::Unrecorded(stored.tables().map(|known| known.by_id.keys().copied().chain(ignored).collect())),
+    let own = stored.and_then(|stored| {
+        let database = stored.history.as_ref().map(|history| history.database.clone());
+        Some(Kept { encoded: stored.withheld.as_deref()?.to_owned(), database })
     });
+    let past = match (own.or(kept), stored) {
+        (Some(Kept { encoded, database }), _) => {
+            let is_same_database = database.zip(history).is_none_or(|(database, now)| database == now.database);
+            Past::Recorded { encoded: encoded.into(), is_same_database }
+        }
+        (None, Some(stored)) => {
+            Past::Unrecorded(stored.tables().map(|known| known.by_id.keys().copied().chain(ignored).collect()))
+        }
+        (None, None) => Past::None,
+    };
     let schemas: Vec<Schema> = connection.query("SELECT nspname AS name FROM pg_namespace").await?;
     let schemas: Vec<_> = schemas.into_iter().map(|schema| schema.name).collect();
     Ok(withholding.start(&past, &schemas, &tables)?)
@@ -69,7 +77,7 @@ pub(crate) async fn judge(
     }
     let condition = format!(
         "c.oid = ANY (ARRAY(WITH RECURSIVE lineage(oid) AS (SELECT {oid}::oid UNION SELECT inhparent FROM lineage \
-            JOIN pg_inherits ON inhrelid = lineage.oid JOIN pg_class p ON p.oid = inhrelid WHERE p.relispartition) \
+            JOIN pg_inherits ON inhrelid = lineage.oid) \
         SELECT oid FROM lineage))"
     );
     let lineage = tables(connection, withholding, &condition).await?;
@@ -81,7 +89,7 @@ pub(crate) async fn judge(
     Ok(treatments.is_some())
 }
 
-/// Partitions follow their parents.
+/// Each table follows its parents and bases.
 async fn tables(
     connection: &mut Connection,
     withholding: &Withholding,
@@ -92,6 +100,8 @@ async fn tables(
     let query = format!(
         "SELECT c.oid::int8, nspname AS schema, relname AS name, relkind = 'p' AS is_partitioned, \
             (SELECT inhparent::int8 FROM pg_inherits WHERE inhrelid = c.oid AND relispartition) AS parent, \
+            ARRAY(WITH RECURSIVE up(oid) AS (SELECT c.oid WHERE NOT relispartition UNION SELECT inhparent FROM up \
+                JOIN pg_inherits ON inhrelid = up.oid) SELECT oid::int8 FROM up WHERE up.oid <> c.oid) AS bases, \
             ARRAY(SELECT json_build_object('number', attnum, 'name', CASE WHEN NOT attisdropped THEN attname END, \
                 'is_always_sent', NOT attisdropped AND attgenerated = '' AND c.oid NOT IN \
                     (SELECT prrelid FROM pg_publication_rel r WHERE to_jsonb(r) ->> 'prattrs' IS NOT NULL)) \
@@ -103,6 +113,7 @@ async fn tables(
     );
     let mut tables: Vec<CatalogTable> = connection.query(&query).await?;
     let parents: BTreeMap<_, _> = tables.iter().filter_map(|table| Some((table.oid, table.parent?))).collect();
-    tables.sort_by_cached_key(|table| std::iter::successors(table.parent, |oid| parents.get(oid).copied()).count());
+    let depth = |table: &CatalogTable| std::iter::successors(table.parent, |oid| parents.get(oid).copied()).count();
+    tables.sort_by_cached_key(|table| depth(table) + table.bases.len());
     Ok(tables)
 }

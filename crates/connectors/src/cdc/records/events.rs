@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use indexmap::IndexMap;
-use vltava_connect_api::sweep::{self, Cut, Marker};
+use vltava_connect_api::marker::{self, Marker};
 use vltava_connect_api::{Data, Record, SourceBatch, Value, change_event, text_fields};
 use vltava_connect_converters::Converter;
 use vltava_host::{clock, random};
@@ -106,10 +106,10 @@ impl Events {
         self.between_changes(|events| events.create(table, Operation::Read, row, batch))
     }
 
-    /// The marker after a reread that began at `start`. Returns false if the table's key allows none.
-    pub(crate) fn sweep(&mut self, table: &Table, start: Cut, is_traceable: bool, batch: &mut SourceBatch) -> bool {
+    /// Returns false if the table's key allows no marker.
+    pub(crate) fn end_reread(&mut self, table: &Table, marker: &Marker, batch: &mut SourceBatch) -> bool {
         let Some((key, before)) = absent(table) else { return false };
-        self.between_changes(|events| events.push_marker(table, key, before, Some(start), is_traceable, batch));
+        self.between_changes(|events| events.push_marker(table, key, before, marker, batch));
         true
     }
 
@@ -169,7 +169,7 @@ impl Events {
         Ok(())
     }
 
-    pub(crate) fn truncate(&mut self, table: &Table, is_traceable: bool, batch: &mut SourceBatch) {
+    pub(crate) fn truncate(&mut self, table: &Table, marker: &Marker, batch: &mut SourceBatch) {
         let name = &table.definition.name;
         if self.skips(Operation::Truncate) {
             return batch.warn(format!("a TRUNCATE of {name} was left out, because skipped.operations lists t"));
@@ -179,14 +179,14 @@ impl Events {
         }
         match (absent(table), self.options.flattens) {
             // The transform drops a truncation, but not a delete.
-            (Some((key, before)), true) => self.push_marker(table, key, before, None, is_traceable, batch),
+            (Some((key, before)), true) => self.push_marker(table, key, before, marker, batch),
             (None, true) => batch.report_gap(format!(
                 "ExtractNewRecordState has dropped a TRUNCATE of {name}, so targets keep its rows; move the transform to \
                  the sink, or set skipped.operations=t if that is intended"
             )),
             (absent, false) => {
                 let key = absent.map(|(key, _)| key).unwrap_or_default();
-                self.push_marker(table, key, Value::Null, None, is_traceable, batch);
+                self.push_marker(table, key, Value::Null, marker, batch);
             }
         }
     }
@@ -233,23 +233,14 @@ impl Events {
     }
 
     /// A delete without a tombstone if there is a row `before`, and otherwise a truncation.
-    fn push_marker(
-        &mut self,
-        table: &Table,
-        key: Data,
-        before: Value,
-        start: Option<Cut>,
-        is_traceable: bool,
-        batch: &mut SourceBatch,
-    ) {
+    fn push_marker(&mut self, table: &Table, key: Data, before: Value, marker: &Marker, batch: &mut SourceBatch) {
         let operation = if before == Value::Null { Operation::Truncate } else { Operation::Delete };
         let index = batch.records.len();
         self.push(table, operation, key, [before, Value::Null], None, batch);
         batch.records.truncate(index + 1);
-        let checksum = crc32c::crc32c(format!("{}.{}", self.options.naming.prefix, table.definition.name).as_bytes());
         let record = &mut batch.records[index];
-        record.partition = Some(sweep::PARTITION);
-        Marker { start, ends: Vec::new(), is_traceable, table: checksum }.write(&mut record.headers);
+        record.partition = Some(marker::PARTITION);
+        marker.write(&mut record.headers);
     }
 
     fn push(

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use crate::cdc::records::definition::TableName;
 
@@ -15,6 +15,8 @@ pub(crate) struct CatalogTable {
     pub(crate) name: TableName,
     /// The table of which it is a partition.
     pub(crate) parent: Option<u32>,
+    /// All tables whose columns it has through `INHERITS`.
+    pub(crate) bases: Vec<u32>,
     pub(crate) is_partitioned: bool,
     /// In the order of their numbers. It may be empty unless the table is partitioned or a rule concerns columns.
     pub(crate) columns: Vec<CatalogColumn>,
@@ -38,6 +40,15 @@ pub(crate) enum Past {
         encoded: Arc<str>,
         is_same_database: bool,
     },
+}
+
+/// The fields of an offset that outlast its reset.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Kept {
+    #[serde(rename = "vltava_withheld")]
+    pub(crate) encoded: String,
+    #[serde(rename = "vltava_database")]
+    pub(crate) database: Option<String>,
 }
 
 impl CatalogTable {

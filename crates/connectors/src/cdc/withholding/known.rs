@@ -16,9 +16,9 @@ pub(super) struct KnownTable {
     pub(super) name: String,
     /// Its own, those of its ancestors, and those of a table that it has replaced.
     pub(super) names: BTreeSet<TableName>,
-    /// Those of its partitions that have stricter rules for columns. Its topic may get their rows.
+    /// Those of its bases, and of its partitions that have stricter rules. Only their rules for columns apply to it.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub(super) partition_names: BTreeSet<TableName>,
+    pub(super) related_names: BTreeSet<TableName>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_partitioned: bool,
     /// By number. Dropped ones stay, since the stream may still have their values.
@@ -42,24 +42,25 @@ impl KnownTable {
     pub(super) const UNKNOWN: &Self = &Self {
         name: String::new(),
         names: BTreeSet::new(),
-        partition_names: BTreeSet::new(),
+        related_names: BTreeSet::new(),
         is_partitioned: false,
         columns: BTreeMap::new(),
     };
 
     /// `sources` are the tables whose rules it inherits: its parent, and the last table that had its name.
-    pub(super) fn observe(&mut self, rules: &Rules, table: &CatalogTable, sources: &[&Self]) {
+    pub(super) fn observe(&mut self, rules: &Rules, table: &CatalogTable, sources: &[&Self], bases: &[&Self]) {
         self.name = table.name.to_string();
         self.is_partitioned |= table.is_partitioned;
         self.names.insert(table.name.clone());
         self.names.extend(sources.iter().flat_map(|source| &source.names).cloned());
+        self.related_names.extend(bases.iter().flat_map(|base| &base.names).cloned());
         let is_dropped = |number: &i16| table.columns.iter().any(|it| it.number == *number && it.name.is_none());
         let dropped = self.columns.iter().filter(|(number, _)| is_dropped(number)).map(|(_, column)| column.clone());
         let mut namesakes = BTreeMap::<_, Vec<_>>::new();
         for column in dropped {
             namesakes.entry(column.name.clone()).or_default().push(column);
         }
-        for source in sources {
+        for source in sources.iter().chain(bases) {
             for column in source.columns.values() {
                 // The include list may name a partition's column, and not that of its root.
                 let is_omitted = column.is_omitted && source.includes(rules, &column.name);
@@ -94,7 +95,7 @@ impl KnownTable {
     /// Each of its names, with each name of a column.
     pub(super) fn column_names(&self) -> impl Iterator<Item = (&TableName, &str)> {
         let names = self.columns.values().flat_map(KnownColumn::names);
-        names.flat_map(|name| self.names.iter().chain(&self.partition_names).map(move |table| (table, name)))
+        names.flat_map(|name| self.names.iter().chain(&self.related_names).map(move |table| (table, name)))
     }
 
     /// For the column with this `number`, at a time when it was called `name` and its table `table`.
@@ -102,7 +103,7 @@ impl KnownTable {
         let column = number.and_then(|number| self.columns.get(&number));
         let mut treatment = Treatment::Published;
         for name in column.into_iter().flat_map(KnownColumn::names).chain([name]) {
-            for table in self.names.iter().chain(&self.partition_names).chain([table]) {
+            for table in self.names.iter().chain(&self.related_names).chain([table]) {
                 treatment = treatment.min(rules.treatment(table, name));
             }
         }

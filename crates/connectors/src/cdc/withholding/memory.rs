@@ -164,7 +164,7 @@ impl Memory {
         if self.omitted.contains(&table.oid) {
             return vec![format!("table {name} stays withheld, {OMITTED}")];
         }
-        if table.parent.is_some() || !known.partition_names.is_empty() || !self.tables.contains_key(&table.oid) {
+        if table.parent.is_some() || !known.related_names.is_empty() || !self.tables.contains_key(&table.oid) {
             return Vec::new();
         }
         if known.is_excluded(rules) {
@@ -190,7 +190,8 @@ impl Memory {
             let parent = table.parent.and_then(|parent| observed.get(&parent));
             let sources: Vec<_> = parent.into_iter().chain(replaced.map(|oid| self.table(*oid))).collect();
             let mut known = self.table(table.oid).clone();
-            known.observe(rules, table, &sources);
+            let bases: Vec<_> = table.bases.iter().filter_map(|base| observed.get(base)).collect();
+            known.observe(rules, table, &sources, &bases);
             if is_edited {
                 self.reconsider_columns(rules, &mut known);
             }
@@ -201,7 +202,7 @@ impl Memory {
                     ancestor.names.iter().all(|other| treatment < rules.treatment(other, name))
                 };
                 if table.live_columns().any(is_stricter) {
-                    ancestor.partition_names.insert(table.name.clone());
+                    ancestor.related_names.insert(table.name.clone());
                 }
             }
             observed.insert(table.oid, known);

@@ -23,6 +23,7 @@ fn catalog(text: &str) -> Vec<CatalogTable> {
             oid: oid.parse().unwrap(),
             name: TableName { schema: schema.into(), name: name.into() },
             parent: parent.parse().ok(),
+            bases: Vec::new(),
             is_partitioned: text.contains(&format!("<{oid} ")),
             columns: words[2..].iter().zip(1..).map(column).collect(),
         }

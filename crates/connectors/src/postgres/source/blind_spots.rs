@@ -6,7 +6,7 @@ use tokio_postgres::types::Type as Sql;
 
 use super::result_columns::ResultColumn;
 use super::select::{Order, Place};
-use super::tables::Table;
+use super::table::Table;
 
 /// The zone of the writers that set none, if its time differs from this session's. `OFFSET 0` keeps the other settings
 /// from being read as zones.

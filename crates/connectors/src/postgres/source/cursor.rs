@@ -16,7 +16,7 @@ use super::columns::Column;
 use super::horizon;
 use super::identity::Identity;
 use super::select::{Order, Place, cut, with_format};
-use super::tables::Table;
+use super::table::Table;
 
 /// What a field takes in a record besides its text.
 const FIELD_OVERHEAD_BYTES: usize = 64;

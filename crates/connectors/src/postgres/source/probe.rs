@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use tokio_postgres::Client;
 use vltava_host::log::warn;
 
-use super::tables::Table;
+use super::table::Table;
 
 const TIME_LIMIT: Duration = Duration::from_secs(5);
 

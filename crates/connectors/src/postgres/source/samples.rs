@@ -5,7 +5,7 @@ use std::fmt;
 
 use tokio_postgres::{Client, SimpleQueryMessage};
 
-use super::tables::Table;
+use super::table::Table;
 
 const MAX_SAMPLES: usize = 16;
 

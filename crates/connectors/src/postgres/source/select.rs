@@ -7,7 +7,8 @@ use vltava_connect_api::format::Format;
 use vltava_connect_api::{Config, ConfigError};
 use vltava_pattern::Pattern;
 
-use super::tables::{self, Table};
+use super::table::Table;
+use super::tables;
 use crate::postgres::values::calendar::Moment;
 use crate::postgres::values::names::{Case, quote};
 

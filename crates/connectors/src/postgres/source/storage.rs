@@ -5,7 +5,7 @@ use std::fmt;
 use tokio_postgres::types::Type as Sql;
 use tokio_postgres::{Client, SimpleQueryMessage};
 
-use super::tables::Table;
+use super::table::Table;
 
 /// A refresh gives a materialized view a new file, but stands for updates and deletes, so that file does not count.
 /// A grant on a partitioned table does not cover its partitions, and grants on single columns do not cover `xmin`.
@@ -37,6 +37,12 @@ pub(crate) struct Storage {
     pub(crate) relations: Vec<Relation>,
     /// All earlier transactions had ended before the relations were listed.
     pub(crate) xmin: i64,
+}
+
+/// See [`Storage`].
+pub(crate) struct Server {
+    pub(crate) cluster: i64,
+    xmin: i64,
 }
 
 pub(crate) struct Relation {
@@ -72,9 +78,7 @@ impl Storage {
                 (schemas, names) = scanned(row.try_get(0)?.unwrap_or_default()).into_iter().unzip();
             }
         }
-        let server = client.query_typed_one(XMIN, &[]).await?;
-        let (xmin, is_identified): (i64, bool) = (server.try_get(0)?, server.try_get(1)?);
-        let cluster = if is_identified { client.query_typed_one(CLUSTER, &[]).await?.try_get(0)? } else { 0 };
+        let Server { cluster, xmin } = server(client).await?;
         let own = table.name.as_ref().map(|_| &table.relation);
         let rows = client
             .query_typed(RELATIONS, &[(&schemas, Sql::TEXT_ARRAY), (&names, Sql::TEXT_ARRAY), (&own, Sql::TEXT)])
@@ -107,6 +111,13 @@ impl fmt::Display for File {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{:x}:{:x}", self.oid, self.filenode)
     }
+}
+
+pub(crate) async fn server(client: &Client) -> anyhow::Result<Server> {
+    let row = client.query_typed_one(XMIN, &[]).await?;
+    let is_identified: bool = row.try_get(1)?;
+    let cluster = if is_identified { client.query_typed_one(CLUSTER, &[]).await?.try_get(0)? } else { 0 };
+    Ok(Server { cluster, xmin: row.try_get(0)? })
 }
 
 /// The schemas and names of the relations whose scans have [`ID_MARK`], or of all if the planner has left a mark above

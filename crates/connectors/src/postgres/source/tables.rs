@@ -1,20 +1,22 @@
 //! Finds the tables that a source's settings select.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::ensure;
 use serde_json::json;
 use tokio_postgres::Client;
-use vltava_connect_api::{Config, ConfigError};
+use vltava_connect_api::{Config, ConfigError, SourceBatch};
 use vltava_host::log::warn;
 use vltava_pattern::Pattern;
 
+use super::exclusions::Exclusions;
+use super::storage;
+use super::table::Table;
 use crate::postgres::connection::untyped;
 use crate::postgres::values::names::{SINK_TABLES, quote};
 
 const LIST_TABLES: &str = "SELECT current_database()::text, n.nspname::text, c.relname::text, c.relispartition, \
-    c.relkind IN ('v', 'f') FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
+    c.relkind IN ('v', 'f'), c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
     WHERE strpos($1, c.relkind::text) > 0 AND n.nspname LIKE $2 AND current_database() LIKE $3 \
     AND n.nspname <> 'information_schema' AND n.nspname !~ '^pg_' ORDER BY 2, 3";
 
@@ -26,24 +28,10 @@ pub(crate) struct Selection {
     schema_pattern: String,
     catalog_pattern: String,
     whitelist: Vec<String>,
-    blacklist: Vec<String>,
     included: Vec<Pattern>,
-    excluded: Vec<Pattern>,
+    pub(super) exclusions: Exclusions,
     /// The names in `whitelist` that the last listing lacked.
     missing: Vec<String>,
-}
-
-/// A table, or the query.
-pub(crate) struct Table {
-    /// As SQL.
-    pub(crate) relation: String,
-    pub(crate) name: Option<String>,
-    /// `schema.table` and `database.schema.table`, for patterns.
-    qualified_names: Vec<String>,
-    /// Whether its rows are computed, so that a query without a condition may be slow.
-    pub(crate) is_computed: bool,
-    pub(crate) topic: Arc<str>,
-    pub(crate) partition: serde_json::Value,
 }
 
 impl Selection {
@@ -64,10 +52,7 @@ impl Selection {
             "FOREIGN TABLE" => Ok("f"),
             _ => Err(config.invalid("table.types", "the types are TABLE, VIEW, MATERIALIZED VIEW and FOREIGN TABLE")),
         };
-        let patterns = |setting: &str| {
-            let compile = |text: &String| Pattern::new(text).map_err(|error| config.invalid(setting, error));
-            config.list(setting).iter().map(compile).collect::<Result<Vec<_>, _>>()
-        };
+        let compile = |text: &String| Pattern::new(text).map_err(|error| config.invalid("table.include.list", error));
         Ok(Self {
             query: query.map(str::to_owned),
             topic_prefix: config.get("topic.prefix").unwrap_or_default().to_owned(),
@@ -75,14 +60,13 @@ impl Selection {
             schema_pattern: config.text("schema.pattern")?.to_owned(),
             catalog_pattern: config.text("catalog.pattern")?.to_owned(),
             whitelist: config.list("table.whitelist"),
-            blacklist: config.list("table.blacklist"),
-            included: patterns("table.include.list")?,
-            excluded: patterns("table.exclude.list")?,
+            included: config.list("table.include.list").iter().map(compile).collect::<Result<_, _>>()?,
+            exclusions: Exclusions::new(config)?,
             missing: Vec::new(),
         })
     }
 
-    pub(crate) async fn tables(&mut self, client: &Client) -> anyhow::Result<Vec<Table>> {
+    pub(crate) async fn tables(&mut self, client: &Client, batch: &mut SourceBatch) -> anyhow::Result<Vec<Table>> {
         if let Some(query) = &self.query {
             return Ok(vec![Table {
                 relation: format!("({}\n)", query.trim_end_matches(';')),
@@ -93,7 +77,9 @@ impl Selection {
                 partition: json!({"query": "query"}),
             }]);
         }
-        let (mut tables, mut missing) = (BTreeMap::new(), self.whitelist.clone());
+        let mut missing = self.whitelist.clone();
+        let mut found = Vec::new();
+        let mut selected = BTreeSet::new();
         let filters = [&self.kinds, &self.schema_pattern, &self.catalog_pattern];
         for row in client.query_typed(LIST_TABLES, &untyped(&filters)).await? {
             let (database, schema, name): (&str, &str, &str) = (row.try_get(0)?, row.try_get(1)?, row.try_get(2)?);
@@ -106,10 +92,21 @@ impl Selection {
                 partition: json!({"protocol": "1", "table": format!("{schema}.{name}")}),
             };
             missing.retain(|listed| !table.is_named(listed));
+            let oid: u32 = row.try_get(5)?;
             if self.selects(&table, row.try_get(3)?) {
-                let other = tables.insert(name.to_owned(), table);
-                ensure!(other.is_none(), "several schemas have a table {name}; name its schema in table.whitelist");
+                selected.insert(oid);
             }
+            found.push((oid, table));
+        }
+        if !self.exclusions.is_empty() {
+            let cluster = storage::server(client).await?.cluster;
+            selected = &selected - &self.exclusions.observe(cluster, &found, batch)?;
+        }
+        let mut tables = BTreeMap::new();
+        for (_, table) in found.into_iter().filter(|(oid, _)| selected.contains(oid)) {
+            let name = table.name.clone().unwrap_or_default();
+            let other = tables.insert(name.clone(), table);
+            ensure!(other.is_none(), "several schemas have a table {name}; name its schema in table.whitelist");
         }
         if !missing.is_empty() {
             let problem = format!("table.whitelist names tables that do not exist: {}", missing.join(", "));
@@ -125,28 +122,12 @@ impl Selection {
 
     /// A partition is read through its parent, and a sink's own table is not read, unless they are listed by name.
     fn selects(&self, table: &Table, is_partition: bool) -> bool {
-        let is_listed = |names: &[String]| names.iter().any(|name| table.is_named(name));
-        let is_matched = |patterns: &[Pattern]| patterns.iter().any(|pattern| table.matches(pattern));
+        if !self.whitelist.is_empty() {
+            return self.whitelist.iter().any(|name| table.is_named(name));
+        }
         let is_sink_table = table.name.as_deref().is_some_and(|name| SINK_TABLES.contains(&name));
-        let is_included = match self.whitelist.is_empty() {
-            true => !is_partition && !is_sink_table && (self.included.is_empty() || is_matched(&self.included)),
-            false => is_listed(&self.whitelist),
-        };
-        is_included && !is_listed(&self.blacklist) && !is_matched(&self.excluded)
-    }
-}
-
-impl Table {
-    pub(crate) fn description(&self) -> String {
-        if self.name.is_some() { format!("table {}", self.relation) } else { "the query".to_owned() }
-    }
-
-    pub(crate) fn matches(&self, pattern: &Pattern) -> bool {
-        self.qualified_names.iter().any(|name| pattern.is_match(name))
-    }
-
-    fn is_named(&self, listed: &str) -> bool {
-        self.name.iter().chain(&self.qualified_names).chain([&self.relation]).any(|name| name == listed)
+        let is_included = self.included.is_empty() || self.included.iter().any(|pattern| table.matches(pattern));
+        is_included && !is_partition && !is_sink_table
     }
 }
 

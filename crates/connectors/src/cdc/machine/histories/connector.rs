@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use vltava_connect_api::sweep::Cut;
+use vltava_connect_api::marker::Cut;
 
 use super::database::{Change, Database, Effect, KEYS, Table};
 use crate::cdc::machine::backfill::Backfill;
@@ -132,7 +132,7 @@ impl Connector {
                 }
                 None => run.machine.on_chunk(Chunk::Busy),
             },
-            Step::Sweep(table, start) => {
+            Step::Erasure(table, start) => {
                 let known = &run.machine.offset().tables().unwrap().by_id[&table].name;
                 match database.tables.get(&table).filter(|table| table.name == known) {
                     Some(table) => {
@@ -142,7 +142,7 @@ impl Connector {
                         } else {
                             self.gaps.push(format!("topic {} was created again", table.name));
                         }
-                        run.machine.on_sweep(true);
+                        run.machine.on_erasure(true);
                     }
                     None => run.machine.on_chunk(Chunk::Busy),
                 }

@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use vltava_protocol::batch::RecordHeader;
 
-const HEADER: &str = "__vltava.sweep";
+const HEADER: &str = "__vltava.marker";
 
 /// A marker is always in this partition.
 pub const PARTITION: i32 = 0;
@@ -28,6 +28,8 @@ pub struct Marker {
     pub ends: Vec<i64>,
     /// Whether the topic has had each row of the table, in records that can be told from those of other tables.
     pub is_traceable: bool,
+    /// Whether other tables fill the topic too.
+    pub is_shared: bool,
     /// A checksum of the table's name.
     pub table: u32,
 }
@@ -53,7 +55,7 @@ impl Marker {
     pub fn of(headers: &[RecordHeader]) -> Option<Self> {
         let header = headers.iter().find(|header| header.key == HEADER.as_bytes())?;
         let fields: Vec<_> = str::from_utf8(header.value.as_ref()?).ok()?.split(';').collect();
-        let [kind, table, is_traceable, ends, topic_id, start, ..] = fields[..] else { return None };
+        let [kind, table, is_traceable, is_shared, ends, topic_id, start, ..] = fields[..] else { return None };
         let start = match kind {
             "truncation" => None,
             "reread" => Some(Cut { topic_id: topic_id.to_owned(), offsets: parse_offsets(start)? }),
@@ -63,6 +65,7 @@ impl Marker {
             start,
             ends: parse_offsets(ends)?,
             is_traceable: is_traceable.parse().ok()?,
+            is_shared: is_shared.parse().ok()?,
             table: table.parse().ok()?,
         })
     }
@@ -72,9 +75,10 @@ impl Marker {
         let kind = if self.start.is_some() { "reread" } else { "truncation" };
         let Cut { topic_id, offsets } = self.start.clone().unwrap_or_default();
         let text = format!(
-            "{kind};{};{};{};{topic_id};{}",
+            "{kind};{};{};{};{};{topic_id};{}",
             self.table,
             self.is_traceable,
+            self.is_shared,
             join_offsets(&self.ends),
             join_offsets(&offsets)
         );
@@ -113,8 +117,8 @@ mod tests {
     #[test]
     fn stored_markers_keep_their_form() {
         let start = Some(Cut { topic_id: "id".to_owned(), offsets: vec![1, 2] });
-        for (start, text) in [(start, "reread;7;true;3,4;id;1,2"), (None, "truncation;7;true;3,4;;")] {
-            let marker = Marker { start, ends: vec![3, 4], is_traceable: true, table: 7 };
+        for (start, text) in [(start, "reread;7;true;false;3,4;id;1,2"), (None, "truncation;7;true;false;3,4;;")] {
+            let marker = Marker { start, ends: vec![3, 4], is_traceable: true, is_shared: false, table: 7 };
             let mut headers = Vec::new();
             marker.write(&mut headers);
             assert_eq!(headers[0].value, Some(text.into()));

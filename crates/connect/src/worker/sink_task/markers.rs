@@ -9,14 +9,14 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use vltava_client::{ConsumerRecord, Start, TopicPartition, admin};
 use vltava_connect_api::change_event::{Envelope, Operation, SERVER_NAME};
-use vltava_connect_api::sweep::Marker;
+use vltava_connect_api::marker::Marker;
 use vltava_connect_api::table_sink::{Row, TRUNCATE_SETTING, fingerprint};
 use vltava_connect_api::{Data, InvalidRecord, Record, SinkError, Value};
 use vltava_connect_converters::RegistryFailure;
 use vltava_types::Offset;
 
 use super::{SinkTask, partition_of};
-use crate::worker::copy_state::Swept;
+use crate::worker::copy_state::AppliedMarker;
 use crate::worker::dead_letters;
 use crate::worker::scan::{Ranges, Scan};
 use crate::worker::stale_rows::{Place, StaleRows};
@@ -29,7 +29,7 @@ struct Writer {
 
 impl SinkTask<'_> {
     /// `undone` begins with the marker. Afterwards the consumer continues with the first record that is not applied.
-    pub(super) async fn sweep(&mut self, undone: &[ConsumerRecord]) -> anyhow::Result<()> {
+    pub(super) async fn on_marker(&mut self, undone: &[ConsumerRecord]) -> anyhow::Result<()> {
         let consumed = &undone[0];
         let mut positions = self.positions(undone);
         let marker = Marker::of(&consumed.headers);
@@ -69,13 +69,17 @@ impl SinkTask<'_> {
     ) -> anyhow::Result<()> {
         let topic = &*consumed.topic;
         let log_starts = self.consumer.offsets(topic, admin::EARLIEST).await?;
-        let may_clear = self.copy.removals.is_some_and(|removals| removals.truncates == Some(true));
+        let truncates = self.copy.removals.is_some_and(|removals| removals.truncates == Some(true));
         let marker = match marker {
             Some(marker) => marker,
             // Debezium's truncation. Whether its topic has had all rows is not known.
-            None if log_starts.len() == 1 => {
-                Marker { start: None, ends: vec![consumed.offset.0], is_traceable: !may_clear, table: 0 }
-            }
+            None if log_starts.len() == 1 => Marker {
+                start: None,
+                ends: vec![consumed.offset.0],
+                is_traceable: !truncates,
+                is_shared: false,
+                table: 0,
+            },
             None => return Err(cannot_tell(consumed, "it has no order with the topic's other partitions", false)),
         };
         let assigned: HashSet<_> = self.consumer.assignment().cloned().collect();
@@ -89,12 +93,12 @@ impl SinkTask<'_> {
 
         let cut = marker.start.as_ref().map_or(&marker.ends, |start| &start.offsets);
         let known = self.copy.durable.topics.get(topic).cloned().unwrap_or_default();
-        let swept = known.sweeps.get(&marker.table).filter(|swept| swept.marker_offset < consumed.offset.0);
-        let mut is_traceable = marker.is_traceable && (swept.is_some() || !known.lacks_history);
+        let applied = known.markers.get(&marker.table).filter(|applied| applied.offset < consumed.offset.0);
+        let mut is_traceable = marker.is_traceable && (applied.is_some() || !known.lacks_history);
         let (mut before, mut after) = (Ranges::new(), Ranges::new());
         for (partition, log_start) in &log_starts {
             let index = partition.partition;
-            let first = swept.map_or(0, |swept| offset_in(&swept.cut, index));
+            let first = applied.map_or(0, |applied| offset_in(&applied.cut, index));
             is_traceable &= log_start.0 <= first;
             before.insert(index, first..offset_in(cut, index));
             let end = positions.get(partition).map_or(0, |position| position.0);
@@ -104,12 +108,12 @@ impl SinkTask<'_> {
         if is_traceable {
             self.erase_stale_rows(topic, &writer, before, after).await?;
         } else {
-            self.replace_all_rows(consumed, after, may_clear).await?;
+            self.replace_all_rows(consumed, after, truncates && marker.start.is_none()).await?;
         }
         // The checksum of one of Debezium's tables is not known.
         if marker.table != 0 {
-            let swept = Swept { marker_offset: consumed.offset.0, cut: cut.clone() };
-            self.copy.durable.topics.entry(topic.to_owned()).or_default().sweeps.insert(marker.table, swept);
+            let applied = AppliedMarker { offset: consumed.offset.0, cut: cut.clone() };
+            self.copy.durable.topics.entry(topic.to_owned()).or_default().markers.insert(marker.table, applied);
         }
         Ok(())
     }
@@ -200,6 +204,7 @@ impl SinkTask<'_> {
     }
 
     /// Without the earlier records, the table is right only if it has no more rows than the records after the cut give.
+    /// Others may have written the surplus, so only a truncation that the user has enabled `may_clear` the table.
     async fn replace_all_rows(
         &mut self,
         consumed: &ConsumerRecord,
@@ -242,24 +247,37 @@ impl SinkTask<'_> {
     /// Whether another topic of the sink, or another table in the marker's topic, fills the table of `routed`.
     async fn is_shared(&mut self, marker: &ConsumerRecord, routed: &Record) -> anyhow::Result<bool> {
         let table = self.table_sink().table(routed).await?;
-        let topics: BTreeSet<_> = self.consumer.assignment().map(|partition| partition.topic.clone()).collect();
-        for topic in topics.iter().filter(|topic| **topic != *marker.topic) {
-            let Some(topic) = self.stages.transforms.routes().destination(topic) else { return Ok(true) };
-            if self.table_sink().table(&Record::new(topic.into(), Data::default())).await? == table {
-                return Ok(true);
-            }
-        }
-        let starts = self.consumer.offsets(&marker.topic, admin::EARLIEST).await?;
-        let ends = self.consumer.offsets(&marker.topic, admin::LATEST).await?;
-        let ranges = starts.iter().zip(ends.values()).map(|((it, start), end)| (it.partition, start.0..end.0));
-        let mut scan = Scan::new(&self.context.clients, &marker.topic, ranges.collect());
         let writer = Writer::of(routed);
-        while let Some(records) = scan.next().await? {
-            for consumed in &records {
-                let Some(mut record) = self.convert_change(consumed).await? else { continue };
-                record.topic = Arc::clone(&routed.topic);
-                if !writer.may_have_written(&record) && self.table_sink().table(&record).await? == table {
+        let topics: BTreeSet<_> = self.consumer.assignment().map(|partition| partition.topic.clone()).collect();
+        for topic in topics {
+            let Some(destination) = self.stages.transforms.routes().destination(&topic) else { return Ok(true) };
+            let destination = Arc::<str>::from(destination);
+            let is_other_topic = topic != *marker.topic;
+            // Otherwise each record names its table.
+            if let Some(named) =
+                self.table_sink().table(&Record::new(Arc::clone(&destination), Data::default())).await?
+                && is_other_topic
+            {
+                if table == Some(named) {
                     return Ok(true);
+                }
+                continue;
+            }
+            let starts = self.consumer.offsets(&topic, admin::EARLIEST).await?;
+            let ends = self.consumer.offsets(&topic, admin::LATEST).await?;
+            let ranges = starts.iter().zip(ends.values()).map(|((it, start), end)| (it.partition, start.0..end.0));
+            let mut scan = Scan::new(&self.context.clients, &topic, ranges.collect());
+            while let Some(records) = scan.next().await? {
+                for consumed in &records {
+                    let Some(mut record) = self.convert_change(consumed).await? else { continue };
+                    record.topic = Arc::clone(&destination);
+                    if !writer.may_have_written(&record) && self.table_sink().table(&record).await? == table {
+                        return Ok(true);
+                    }
+                }
+                // Its first records show which table it has.
+                if is_other_topic {
+                    break;
                 }
             }
         }
@@ -355,9 +373,12 @@ fn offset_in(offsets: &[i64], partition: i32) -> i64 {
     offsets.get(partition as usize).copied().unwrap_or(0)
 }
 
-fn cannot_tell(consumed: &ConsumerRecord, cause: &str, may_clear: bool) -> anyhow::Error {
-    let repair = match may_clear {
-        true => format!("if only that table fills the target, set {TRUNCATE_SETTING}=true to empty and refill it, or"),
+fn cannot_tell(consumed: &ConsumerRecord, cause: &str, can_refill: bool) -> anyhow::Error {
+    let repair = match can_refill {
+        true => format!(
+            "if only that table fills the target, empty it and restart this task, which refills it \
+             ({TRUNCATE_SETTING}=true does that at each truncation); or"
+        ),
         false => "remove them yourself, and".to_owned(),
     };
     anyhow::Error::new(InvalidRecord(format!(

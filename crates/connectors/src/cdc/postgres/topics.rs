@@ -1,7 +1,7 @@
 //! What change capture needs to know about its topics: where they end, and whether tables share them.
 
 use anyhow::Context as _;
-use vltava_connect_api::sweep::Destinations;
+use vltava_connect_api::marker::{Cut, Destinations, Marker};
 
 use super::catalog;
 use super::connection::Connection;
@@ -37,11 +37,18 @@ pub(super) async fn cut(oid: u32, session: &mut Session) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// See [`Marker::is_traceable`](vltava_connect_api::sweep::Marker::is_traceable).
-pub(super) fn is_traceable(oid: u32, name: &TableName, session: &Session) -> bool {
+/// The marker of a table's truncation, or with a `start` of its reread.
+pub(super) fn marker(oid: u32, name: &TableName, start: Option<Cut>, session: &Session) -> Marker {
     let options = &session.options;
     let has_all_rows = options.snapshots(oid, name) && options.policy.snapshot_mode != SnapshotMode::NoData;
-    has_all_rows && !(options.flattens && is_shared(&options.naming.topic(&name.schema, &name.name), session))
+    let is_shared = is_shared(&options.naming.topic(&name.schema, &name.name), session);
+    Marker {
+        start,
+        ends: Vec::new(),
+        is_traceable: has_all_rows && !(options.flattens && is_shared),
+        is_shared,
+        table: crc32c::crc32c(format!("{}.{name}", options.naming.prefix).as_bytes()),
+    }
 }
 
 /// Whether a transform may send another table's records to where it sends those of `topic`.
