@@ -236,8 +236,8 @@ def test_a_table_that_loses_its_key_names_the_remedy(make_worker, cluster, sourc
     wait_for_offset(worker, name)
     source.sql("ALTER TABLE t DROP CONSTRAINT t_pkey; INSERT INTO t VALUES (10)")
     expect_failure(worker, name, "cleanup.policy=delete")
-    change = ["configs", "set", "topic", f"{name}.public.t", "cleanup.policy=delete", "-b", cluster.bootstrap]
-    subprocess.run([binary(), *change], check=True)
+    change = ["configs", "set", "topic", f"{name}.public.t", "cleanup.policy=delete", "retention.ms=-1"]
+    subprocess.run([binary(), *change, "-b", cluster.bootstrap], check=True)
     survey(worker, name)
     catch_up(worker, source, name)
 

@@ -361,7 +361,9 @@ impl SourceTask<'_> {
         };
         let mut cause = format!("topic {} refused its {} bytes: {refusal}", record.topic, accepted::size(&record));
         if record.key.is_none() && refusal == ProduceError::Refused(ErrorCode::InvalidRecord) {
-            cause.push_str("; it has no key, so give it one, or set the topic's cleanup.policy=delete");
+            cause.push_str(
+                "; it has no key, so give it one, or give the topic cleanup.policy=delete and retention.ms=-1",
+            );
         }
         let rejection = delivery.rejection(index, &record.topic, cause);
         if !has_company {

@@ -95,7 +95,7 @@ impl SinkTask<'_> {
         let known = self.copy.durable.topics.get(topic).cloned().unwrap_or_default();
         let applied = known.markers.get(&marker.table).filter(|applied| applied.offset < consumed.offset.0);
         let mut is_traceable = marker.is_traceable && (applied.is_some() || !known.lacks_history);
-        let (mut before, mut after) = (Ranges::new(), Ranges::new());
+        let (mut before, mut after, mut retained) = (Ranges::new(), Ranges::new(), Ranges::new());
         for (partition, log_start) in &log_starts {
             let index = partition.partition;
             let first = applied.map_or(0, |applied| offset_in(&applied.cut, index));
@@ -103,12 +103,13 @@ impl SinkTask<'_> {
             before.insert(index, first..offset_in(cut, index));
             let end = positions.get(partition).map_or(0, |position| position.0);
             after.insert(index, offset_in(cut, index).max(log_start.0)..end);
+            retained.insert(index, if marker.is_shared { log_start.0..end } else { after[&index].clone() });
         }
         let writer = Writer::of(&self.convert(consumed).await.map_err(|(_, error)| error)?);
         if is_traceable {
             self.erase_stale_rows(topic, &writer, before, after).await?;
         } else {
-            self.replace_all_rows(consumed, after, truncates && marker.start.is_none()).await?;
+            self.replace_all_rows(consumed, retained, after, truncates && marker.start.is_none()).await?;
         }
         // The checksum of one of Debezium's tables is not known.
         if marker.table != 0 {
@@ -203,26 +204,18 @@ impl SinkTask<'_> {
         })
     }
 
-    /// Without the earlier records, the table is right only if it has no more rows than the records after the cut give.
+    /// Without the earlier records, the table is right only if it has no more rows than the topic accounts for.
     /// Others may have written the surplus, so only a truncation that the user has enabled `may_clear` the table.
     async fn replace_all_rows(
         &mut self,
         consumed: &ConsumerRecord,
+        retained: Ranges,
         after: Ranges,
         may_clear: bool,
     ) -> anyhow::Result<()> {
-        let mut present = HashSet::new();
-        let mut scan = Scan::new(&self.context.clients, &consumed.topic, after.clone());
-        while let Some(records) = scan.next().await? {
-            for later in &records {
-                match self.row_of(later).await? {
-                    Some(row) if row.is_delete => _ = present.remove(&row.id),
-                    Some(row) => _ = present.insert(row.id),
-                    None => {}
-                }
-            }
-        }
-        let expected = present.len() as u64;
+        let cause = "the topic does not show all rows that the source's table wrote";
+        let Some(record) = self.routed(consumed).await? else { return Err(cannot_tell(consumed, cause, false)) };
+        let expected = self.count_present_rows(consumed, &record, retained, &after).await?;
         let mut count = self.count_rows(consumed, expected + 1).await?;
         // As after a crash that has followed the emptying below.
         if count.is_some_and(|count| count < expected) {
@@ -232,8 +225,6 @@ impl SinkTask<'_> {
         if count.is_none_or(|count| count <= expected) {
             return Ok(());
         }
-        let cause = "the topic does not show all rows that the source's table wrote";
-        let Some(record) = self.routed(consumed).await? else { return Err(cannot_tell(consumed, cause, false)) };
         if self.is_shared(consumed, &record).await? {
             return Err(cannot_tell(consumed, &format!("{cause}, and others fill the same target"), false));
         }
@@ -242,6 +233,38 @@ impl SinkTask<'_> {
         }
         self.table_sink().clear(&record).await?;
         self.deliver_again(&consumed.topic, after).await
+    }
+
+    /// The rows of the table of `routed` that have a record after the cut, or one of another table of the source.
+    async fn count_present_rows(
+        &mut self,
+        marker: &ConsumerRecord,
+        routed: &Record,
+        retained: Ranges,
+        after: &Ranges,
+    ) -> anyhow::Result<u64> {
+        let table = self.table_sink().table(routed).await?;
+        let writer = Writer::of(routed);
+        let mut present = HashSet::new();
+        let mut scan = Scan::new(&self.context.clients, &marker.topic, retained);
+        while let Some(records) = scan.next().await? {
+            for consumed in &records {
+                let Some(mut record) = self.convert_change(consumed).await? else { continue };
+                if !after[&consumed.partition].contains(&consumed.offset.0) && writer.may_have_written(&record) {
+                    continue;
+                }
+                let is_kept = self.stages.transforms.apply(&mut record).unwrap_or(false);
+                if !is_kept || self.table_sink().table(&record).await? != table {
+                    continue;
+                }
+                match self.table_sink().identify(&record).await? {
+                    Some(row) if row.is_delete => _ = present.remove(&row.id),
+                    Some(row) => _ = present.insert(row.id),
+                    None => {}
+                }
+            }
+        }
+        Ok(present.len() as u64)
     }
 
     /// Whether another topic of the sink, or another table in the marker's topic, fills the table of `routed`.
