@@ -85,7 +85,7 @@ def switch(worker: Worker, name: str, action: str) -> None:
         wait_for(f"{name} to stop", lambda: not worker.call("GET", f"/connectors/{name}/status")[1]["tasks"], TIMEOUT)
 
 
-def set_offset(worker: Worker, name: str, value: Mapping[str, object]) -> None:
+def set_offset(worker: Worker, name: str, value: Mapping[str, object] | None) -> None:
     body = {"offsets": [{"partition": {"server": name}, "offset": value}]}
     status, answer = worker.call("PATCH", f"/connectors/{name}/offsets", body)
     assert status == 200, answer

@@ -138,7 +138,7 @@ class Chain:
         """Whether the sink gets the name of a captured string's type."""
         # JSON Schema has the name as its title, which is no metadata of Connect's.
         is_unnamed = "connect.meta.data" in self.options and self.converter != "JsonSchema"
-        return not (self.given or self.converter == "Plain" or self.source_transform == "cast" or is_unnamed)
+        return not (self.given or self.source_transform == "cast" or is_unnamed)
 
     def keeps_type(self):
         """Whether no stage was asked to make a plain number or string of the value."""
@@ -151,7 +151,7 @@ class Chain:
 PINNED = [
     Chain("timestamptz", "timestamptz", "UTC", "Europe/Prague", ISO, "Plain", refused=[]),
     Chain("timestamptz", "timestamptz", "UTC", "Europe/Prague", converter="Json", source_transform="cast", refused=[]),
-    Chain("timestamptz", "timestamp", "Asia/Kolkata", "Europe/Prague", refused=[]),
+    Chain("timestamptz", "timestamp", "Asia/Kolkata", "Europe/Prague", refused=CLOCK_CHANGES[3:4]),
     Chain("timestamp", "timestamp", "Europe/Prague", "Europe/Prague", refused=CLOCK_CHANGES[:1]),
     Chain("timestamp", "timestamptz", "UTC", "Australia/Lord_Howe", ISO, refused=CLOCK_CHANGES[2:3]),
     Chain("timestamptz", "timestamptz", granularity=LONG, given=avro("timestamp-nanos"), refused=[]),

@@ -320,4 +320,5 @@ def test_a_table_that_is_rewritten_during_the_snapshot_is_not_read_as_empty(make
         source.sql("ALTER TABLE b ALTER id TYPE bigint")
     catch_up(worker, source, name)
     assert "rewritten" in worker.task(name)["last_error"]["message"]
-    assert {topic: len(changes) for topic, changes in read(cluster, name).items()} == {"public.a": 1, "public.b": 1}
+    # The rewrite also causes a reread.
+    assert {topic: len(changes) for topic, changes in read(cluster, name).items()} == {"public.a": 1, "public.b": 2}

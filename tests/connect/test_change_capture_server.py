@@ -180,7 +180,7 @@ def test_the_newest_server_sends_generated_columns_and_skips_a_missing_publicati
         CREATE PUBLICATION dbz_publication FOR ALL TABLES WITH (publish_generated_columns = stored);
         INSERT INTO t VALUES (4)""")
     assert expect_copy(worker, cluster, server, name) == []
-    assert "public.t" in gaps(worker, name)
+    assert gaps(worker, name) == ""
 
 
 @pytest.mark.long

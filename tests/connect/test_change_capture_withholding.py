@@ -1,7 +1,10 @@
 """Excluded, masked and not included tables and columns stay out of the topics."""
 
 import pytest
-from changes import capture, catch_up, expect_failure, expect_warnings, read, reconfigure, stop, switch
+from changes import capture, catch_up, expect_failure, expect_warnings, read, reconfigure, set_offset, stop, switch
+
+from harness.connect import TIMEOUT
+from harness.processes import wait_for
 
 SECRET = "078-05-1120"
 #: The default fills each row, and would also be in the schema.
@@ -94,18 +97,25 @@ def test_a_renamed_column_stays_withheld_until_its_rule_is_removed(worker, clust
     assert SECRET in str(read(cluster, name))
 
 
-def test_a_reset_of_the_offsets_releases_no_renamed_column(worker, cluster, source, name):
-    source.sql(f"{PLAIN}; INSERT INTO t VALUES (1); CREATE TABLE other (ssn text)")
-    reconfigure(worker, source, name, {"column.exclude.list": ".*ssn"})
+@pytest.mark.long(except_ids=["reset"])
+@pytest.mark.parametrize("case", ["reset", "null", "prefix"])
+def test_a_new_beginning_releases_no_renamed_column(worker, cluster, database, case):
+    name = f"beginning_{case}"
+    source, rules = database.create(name), {"column.exclude.list": ".*ssn"}
+    source.sql(f"{PLAIN}; INSERT INTO t VALUES (1); CREATE TABLE other (ssn text, id int PRIMARY KEY)")
+    reconfigure(worker, source, name, rules)
     catch_up(worker, source, name)
     stop(worker, source, name)
     source.sql(f"{RENAME}; INSERT INTO t VALUES (2)")
-    for _ in range(2):
-        assert worker.call("DELETE", f"/connectors/{name}/offsets")[0] == 200
+    if case == "prefix":
+        reconfigure(worker, source, name, rules | {"topic.prefix": f"{name}.new"})
+    elif case == "null":
+        set_offset(worker, name, None)
+    else:
+        for _ in range(2):
+            assert worker.call("DELETE", f"/connectors/{name}/offsets")[0] == 200
     switch(worker, name, "resume")
-    catch_up(worker, source, name)
-    assert notes(cluster, name) == {1: "shown", 2: "shown"}
-    assert len(worker.call("GET", f"/connectors/{name}/offsets")[1]["offsets"]) == 1
+    wait_for("the snapshot", lambda: notes(cluster, name) == {1: "shown", 2: "shown"}, TIMEOUT)
 
 
 @pytest.mark.long
@@ -159,7 +169,8 @@ def test_an_unknown_rule_is_refused(worker, database):
 @pytest.mark.long
 def test_a_number_that_cannot_be_truncated_stops_the_task(worker, cluster, source, name):
     source.sql("""CREATE TABLE t (id uuid PRIMARY KEY, card bigint, pin numeric(9), note text);
-        INSERT INTO t VALUES (gen_random_uuid(), 1, 2, repeat('a', 41))""")
+        INSERT INTO t VALUES (gen_random_uuid(), 1, 2, repeat('a', 41));
+        CREATE TABLE child (PRIMARY KEY (id)) INHERITS (t); INSERT INTO child TABLE t""")
     for column in ("card", "pin"):
         reconfigure(worker, source, name, {"column.truncate.to.4.chars": f"public.t.{column}"})
         expect_failure(worker, name, f"column public.t.{column} is neither text nor bytes")

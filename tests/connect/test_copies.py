@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from change_tables import debezium_sink, unwrap
-from changes import PLAIN_JSON, capture, catch_up, expect_failure, switch, wait_for_offset
+from changes import PLAIN_JSON, capture, catch_up, expect_failure, stop, switch, wait_for_offset
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource
 from database import PASSWORD
@@ -20,6 +20,7 @@ from harness.topics import create_topic, produce
 
 DOCS = Path(__file__).parents[2] / "docs/develop"
 TABLE = "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t SELECT g, g FROM generate_series(1, 9) g"
+IDS = "SELECT string_agg(id::text, ',' ORDER BY id) FROM t"
 THREE_PARTITIONS = {"topic.creation.default.partitions": 3, "topic.creation.default.replication.factor": 1}
 UNLOGGED_DELETE = "ALTER TABLE t SET UNLOGGED; DELETE FROM t WHERE id % 2 = 0; ALTER TABLE t SET LOGGED"
 #: A killed worker's successor gets its partitions soon.
@@ -98,9 +99,9 @@ def router(topic):
     return {"transforms": "r"} | {f"transforms.r.{name}": value for name, value in settings.items()}
 
 
-def expire(cluster, topic, offset):
+def expire(cluster, topic, offset, partition=0):
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
-    for deleted in admin.delete_records([TopicPartition(topic, 0, offset)]).values():
+    for deleted in admin.delete_records([TopicPartition(topic, partition, offset)]).values():
         deleted.result(TIMEOUT)
 
 
@@ -143,26 +144,25 @@ def test_only_the_rows_that_a_table_has_lost_leave_a_shared_target(make_worker, 
     wait_for_offset(worker, name)
     topics = f"{name}.public.t,{name}.public.u"
     worker.create(default_sink(copy, topics, f"{name}_sink") | (unwrap() if case == "flat_sink" else {}))
-    ids = "SELECT string_agg(id::text, ',' ORDER BY id) FROM t"
-    expect_rows(copy, ids, "1,2,3,4,5,6,7,8,9,100")
+    expect_rows(copy, IDS, "1,2,3,4,5,6,7,8,9,100")
     copy.sql("""CREATE TABLE removed (id int); INSERT INTO t VALUES (200);
         CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql
             AS 'BEGIN INSERT INTO removed VALUES (OLD.id); RETURN NULL; END';
         CREATE TRIGGER note AFTER DELETE ON t FOR EACH ROW EXECUTE FUNCTION note()""")
     source.sql(UNLOGGED_DELETE)
     survey(worker, name)
-    expect_rows(copy, ids, "1,3,5,7,9,100,200")
+    expect_rows(copy, IDS, "1,3,5,7,9,100,200")
     assert copy.sql("SELECT string_agg(id::text, ',' ORDER BY id) FROM removed") == "2,4,6,8"
     source.sql("""DELETE FROM t WHERE id = 1; INSERT INTO t SELECT generate_series(10, 40); TRUNCATE t;
         INSERT INTO t VALUES (3), (11), (12); UPDATE t SET id = 13 WHERE id = 12""")
-    expect_rows(copy, ids, "3,11,13,100,200")
+    expect_rows(copy, IDS, "3,11,13,100,200")
     assert [worker.task(each)["gaps"] for each in (name, f"{name}_sink")] == [0, 0]
 
 
 def test_an_archive_loses_no_row_until_its_user_has_chosen(make_worker, source, copy, name):
     source.sql(TABLE)
     copy.sql("CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (0)")
-    settings = default_sink(copy, f"{name}.public.t", f"{name}_sink")
+    settings = default_sink(copy, f"{name}.public.t", f"{name}_sink") | {"errors.tolerance": "all"}
     worker = make_worker().start(capture(source, name), settings)
     expect_rows(copy, "SELECT count(*) FROM t", "10")
     reread(worker, source, name)
@@ -218,7 +218,7 @@ def test_one_reread_does_not_repair_a_topic_of_several_tables(make_worker, clust
     expire(cluster, name, 10)
     reread(worker, source, name)
     worker.create(default_sink(copy, name, late := f"{name}_sink"))
-    expect_failure(worker, late, "goes on at offset 10", "run it for each")
+    expect_failure(worker, late, "goes on at offset 10", "for each table of the topic")
     subprocess.run([binary(), "connect", "snapshot", name, "public.u", "--url", worker.url], check=True)
     switch(worker, late, "stop")
     position = {"partition": {"kafka_topic": name, "kafka_partition": 0}, "offset": {"kafka_offset": 10}}
@@ -230,16 +230,98 @@ def test_one_reread_does_not_repair_a_topic_of_several_tables(make_worker, clust
 
 
 @pytest.mark.long
-def test_a_table_that_loses_its_key_names_the_remedy(make_worker, cluster, source, name):
-    source.sql(TABLE)
-    worker = make_worker().start(capture(source, name))
+def test_a_table_that_loses_its_key_does_not_stop_the_capture(make_worker, source, copy, name):
+    source.sql(f"{TABLE}; ALTER TABLE t REPLICA IDENTITY FULL")
+    settings = default_sink(copy, f"{name}.public.t", f"{name}_sink")
+    settings |= {"primary.key.mode": "record_value", "primary.key.fields": "id"}
+    worker = make_worker().start(capture(source, name), settings)
     wait_for_offset(worker, name)
-    source.sql("ALTER TABLE t DROP CONSTRAINT t_pkey; INSERT INTO t VALUES (10)")
-    expect_failure(worker, name, "cleanup.policy=delete")
-    change = ["configs", "set", "topic", f"{name}.public.t", "cleanup.policy=delete", "retention.ms=-1"]
-    subprocess.run([binary(), *change, "-b", cluster.bootstrap], check=True)
-    survey(worker, name)
-    catch_up(worker, source, name)
+    source.sql("ALTER TABLE t DROP CONSTRAINT t_pkey; INSERT INTO t VALUES (10); DELETE FROM t WHERE id < 9")
+    expect_rows(copy, IDS, "9,10")
+
+
+def test_a_new_snapshot_removes_the_rows_that_were_deleted_before_it(make_worker, source, copy, name):
+    source.sql(TABLE)
+    worker = make_worker().start(capture(source, name), default_sink(copy, f"{name}.public.t", f"{name}_sink"))
+    wait_for_offset(worker, name)
+    stop(worker, source, name)
+    source.sql(f"SELECT pg_drop_replication_slot('{name}'); DELETE FROM t WHERE id > 3")
+    assert worker.call("DELETE", f"/connectors/{name}/offsets")[0] == 200
+    switch(worker, name, "resume")
+    expect_rows(copy, IDS, "1,2,3")
+    source.sql("TRUNCATE t; INSERT INTO t VALUES (4)")
+    expect_rows(copy, IDS, "4")
+    assert worker.task(name)["gaps"] == 0
+
+
+@pytest.mark.long
+def test_a_reread_removes_rows_whose_deletes_were_once_skipped(make_worker, source, copy, name):
+    source.sql(TABLE)
+    settings = default_sink(copy, f"{name}.public.t", f"{name}_sink")
+    worker = make_worker().start(capture(source, name), settings | {"delete.enabled": "false"})
+    wait_for_offset(worker, name)
+    source.sql("DELETE FROM t WHERE id > 3; INSERT INTO t VALUES (10)")
+    expect_rows(copy, "SELECT count(*) FROM t", "10")
+    reconfigure(worker, settings | {"delete.enabled": "true", "truncate.enabled": "true"})
+    reread(worker, source, name)
+    expect_rows(copy, IDS, "1,2,3,10")
+
+
+@pytest.mark.long
+def test_a_truncation_leaves_the_rows_that_have_moved_to_another_table(make_worker, source, copy, name):
+    """Without a snapshot, a copy still has no row that its topics do not show."""
+    source.sql("CREATE TABLE t (id int PRIMARY KEY, n int); CREATE TABLE u (LIKE t INCLUDING ALL)")
+    worker = make_worker().start(capture(source, name, {"snapshot.mode": "no_data"}))
+    wait_for_offset(worker, name)
+    source.sql("INSERT INTO t VALUES (1), (2), (3); INSERT INTO u VALUES (100)")
+    worker.create(default_sink(copy, f"{name}.public.t,{name}.public.u", f"{name}_sink"))
+    expect_rows(copy, IDS, "1,2,3,100")
+    source.sql("INSERT INTO u VALUES (2, 0)")
+    expect_rows(copy, "SELECT id FROM t WHERE n = 0", "2")
+    source.sql("TRUNCATE t")
+    expect_rows(copy, IDS, "2,100")
+
+
+@pytest.mark.long
+def test_a_reread_does_not_stop_a_shared_target(make_worker, cluster, source, copy, name):
+    source.sql(f"{TABLE}; CREATE TABLE u (LIKE t INCLUDING ALL); INSERT INTO u VALUES (100), (101)")
+    topics = [f"{name}.public.t", f"{name}.public.u"]
+    for topic in topics:
+        create_topic(cluster, topic)
+    worker = make_worker().start(capture(source, name), default_sink(copy, ",".join(topics), shared := f"{name}_sink"))
+    expect_rows(copy, "SELECT count(*) FROM t", "11")
+    for gaps, topic in enumerate(topics):
+        expire(cluster, topic, 1)
+        reread(worker, source, name)
+        source.sql(f"INSERT INTO t VALUES ({10 + gaps})")
+        expect_rows(copy, "SELECT count(*) FROM t", str(12 + gaps))
+        assert worker.task(shared)["gaps"] == gaps
+        expire(cluster, topics[0], 15)
+
+
+@pytest.mark.long
+def test_a_sink_that_has_missed_a_whole_partition_stops(make_worker, cluster, source, copy, name):
+    source.sql(TABLE)
+    settings = THREE_PARTITIONS | {"topic.creation.default.cleanup.policy": "delete"}
+    worker = make_worker().start(capture(source, name, settings))
+    wait_for_offset(worker, name)
+    expire(cluster, topic := f"{name}.public.t", -1, partition=1)
+    worker.create(default_sink(copy, topic, late := f"{name}_sink"))
+    expect_failure(worker, late, "before the sink read them")
+    reread(worker, source, name)
+    survey(worker, late)
+    expect_rows(copy, "SELECT count(*) FROM t", "9")
+
+
+@pytest.mark.long
+def test_a_truncation_removes_no_rows_that_are_deleted_softly(make_worker, source, copy, name):
+    source.sql(TABLE)
+    settings = default_sink(copy, f"{name}.public.t", f"{name}_sink") | unwrap(delete_tombstone_handling_mode="rewrite")
+    worker = make_worker().start(capture(source, name), settings)
+    wait_for_offset(worker, name)
+    source.sql("TRUNCATE t")
+    expect_failure(worker, settings["name"], "__deleted", "truncate.enabled=false")
+    assert copy.sql("SELECT count(*) FROM t") == "9"
 
 
 def test_a_reread_removes_no_versions_from_a_history(make_worker, source, copy, name):

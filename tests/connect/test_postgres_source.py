@@ -147,27 +147,34 @@ def test_wide_rows_take_little_memory(make_worker, database, name):
 
 def test_an_excluded_table_stays_withheld_through_a_rename_and_a_reset(make_worker, cluster, database, name):
     origin = database.create(name)
-    origin.sql("""CREATE TABLE shown (id int PRIMARY KEY); INSERT INTO shown VALUES (1);
-        CREATE TABLE secret (LIKE shown); INSERT INTO secret VALUES (1); CREATE TABLE dropped (LIKE shown)""")
-    settings = source(origin, "", name=name, topic_prefix=name, table_blacklist="secrets", **BY_ID)
+    origin.sql("""CREATE TABLE shown (id int PRIMARY KEY); INSERT INTO shown VALUES (1); CREATE VIEW v AS TABLE shown;
+        CREATE TABLE secret (LIKE shown) PARTITION BY RANGE (id); CREATE TABLE part PARTITION OF secret DEFAULT;
+        CREATE TABLE dropped (LIKE shown)""")
+    settings = source(origin, "", name=name, topic_prefix=name, **BY_ID)
 
     def reconfigure(changes):
         return worker.call("PUT", f"/connectors/{name}/config", settings | changes)[0]
 
     worker = make_worker(PLAIN_JSON).start(settings)
-    expect_failure(worker, name, "secrets in table.blacklist matches no table")
-    assert reconfigure({"column.exclude.list": "public.shown.id"}) == 400
-    assert reconfigure({"table.blacklist": "secret,dropped"}) == 200
     assert ids(cluster, f"{name}shown", 1) == [1]
+    assert reconfigure({"column.exclude.list": "public.shown.id"}) == 400
+    assert reconfigure({"table.blacklist": "secrets"}) == 200
+    expect_failure(worker, name, "secrets in table.blacklist matches no table")
+    assert reconfigure({"table.blacklist": "secret,dropped,v"}) == 200
+    origin.sql("INSERT INTO secret VALUES (1); INSERT INTO shown VALUES (2)")
+    assert ids(cluster, f"{name}shown", 2) == [1, 2]
     switch(worker, name, "stop")
-    origin.sql("ALTER TABLE secret RENAME TO renamed; DROP TABLE dropped")
+    origin.sql("ALTER TABLE secret DETACH PARTITION part; ALTER TABLE secret RENAME TO renamed; DROP TABLE dropped")
     assert worker.call("DELETE", f"/connectors/{name}/offsets")[0] == 200
+    assert reconfigure({"table.blacklist": "dropped", "table.exclude.list": ".*(secret|log)"}) == 200
     switch(worker, name, "resume")
-    assert ids(cluster, f"{name}shown", 2) == [1, 1]
-    expect_warnings(worker, name, '"renamed" stays withheld')
-    assert not cluster.topic(f"{name}renamed")
-    assert reconfigure({"table.blacklist": "dropped"}) == 200
-    assert ids(cluster, f"{name}renamed", 1) == [1]
+    assert ids(cluster, f"{name}shown", 4) == [1, 2, 1, 2]
+    expect_warnings(worker, name, '"renamed" stays withheld', '"part" stays withheld')
+    assert not cluster.topic(f"{name}part")
+    origin.sql("BEGIN; DROP TABLE shown CASCADE; ALTER TABLE renamed RENAME TO shown; COMMIT")
+    wait_for("the gap", lambda: "has replaced a table" in str(worker.task(name)), TIMEOUT)
+    assert reconfigure({}) == 200
+    assert ids(cluster, f"{name}part", 1) == [1]
 
 
 @pytest.mark.long

@@ -52,6 +52,12 @@ impl<'a> Envelope<'a> {
         (&self.fields["after"], self.schema.and_then(|schema| schema.member("after")).map(|schema| &**schema))
     }
 
+    #[doc(hidden)]
+    pub fn before(self) -> Option<(&'a Value, Option<&'a Schema>)> {
+        let schema = self.schema.and_then(|schema| schema.member("before")).map(|schema| &**schema);
+        Some((self.fields.get("before")?, schema))
+    }
+
     /// A field of the description of the change, such as `table` or `lsn`.
     pub fn source(self, name: &str) -> Option<&'a Value> {
         let Value::Object(source) = self.fields.get("source")? else { return None };

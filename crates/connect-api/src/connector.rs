@@ -52,7 +52,7 @@ pub trait Source: Send + Sized + 'static {
     #[doc(hidden)]
     fn attach_destinations(&mut self, _destinations: Arc<dyn Destinations>) {}
 
-    /// What a reset of these offsets leaves. It must hold no position.
+    /// What stays of these offsets if they are reset or replaced. It must hold no position.
     #[doc(hidden)]
     fn kept_at_reset(&self, _offsets: &Offsets) -> Offsets {
         Offsets::default()

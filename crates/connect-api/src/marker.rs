@@ -102,6 +102,12 @@ impl Marker {
     }
 }
 
+/// A partition that was added later has no record before the offsets.
+#[must_use]
+pub fn offset_in(offsets: &[i64], partition: i32) -> i64 {
+    offsets.get(partition as usize).copied().unwrap_or(0)
+}
+
 fn parse_offsets(text: &str) -> Option<Vec<i64>> {
     text.split_terminator(',').map(|offset| offset.parse().ok()).collect()
 }

@@ -131,6 +131,16 @@ impl Converter {
         matches!(self.format, Format::Number(_))
     }
 
+    /// Bytes that its readers take for null, if there are any.
+    #[doc(hidden)]
+    pub const fn spelled_null(&self) -> Option<Bytes> {
+        match &self.format {
+            Format::Json(json) if json.has_envelope => Some(Bytes::from_static(br#"{"schema":null,"payload":null}"#)),
+            Format::Json(_) => Some(Bytes::from_static(b"null")),
+            _ => None,
+        }
+    }
+
     /// Encodes the key or value of a record for `topic`. `None` is null.
     pub async fn encode_part(
         &mut self,

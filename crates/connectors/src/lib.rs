@@ -4,6 +4,7 @@
 //! `Plugins::built_in`.
 
 mod cdc;
+mod compressed;
 mod file;
 mod hex;
 mod postgres;

@@ -57,12 +57,12 @@ pub(super) async fn alter(
     let Pipeline { end, clients, .. } = definition.build(worker)?;
     let End::Source(mut source, options) = end else { return alter_group_offsets(&clients, changes).await };
     let (mut output, mut offsets) = Output::open(worker, name, &clients, status, &options).await?;
-    let changes = changes.unwrap_or_else(|| {
-        let mut changes = offsets.clone().deletions();
-        changes.extend(source.kept_at_reset(&offsets));
-        changes
-    });
+    let kept = source.kept_at_reset(&offsets);
+    let mut changes = changes.unwrap_or_else(|| offsets.clone().deletions());
     offsets.apply(changes.clone());
+    if source.kept_at_reset(&offsets) != kept {
+        changes.extend(kept);
+    }
     source.resume(&offsets).map_err(|error| WorkerError::Invalid(format!("{error:#}")))?;
     output.commit(changes).await?;
     Ok(output.close().await?)

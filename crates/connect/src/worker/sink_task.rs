@@ -2,6 +2,7 @@
 
 mod markers;
 mod tables;
+mod writers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -317,9 +318,10 @@ impl SinkTask<'_> {
 
     async fn reject(&mut self, record: &ConsumerRecord, stage: Stage, cause: anyhow::Error) -> anyhow::Result<()> {
         // Every record of the topic would be skipped until the user has chosen.
-        let is_tolerated = self.stages.tolerates_errors && !cause.is::<Inexact>();
+        let awaits_choice = cause.is::<Inexact>();
+        let is_tolerated = self.stages.tolerates_errors && !awaits_choice;
         let cause = format!("{cause:#}");
-        if let Some(dead_letters) = &mut self.dead_letters {
+        if !awaits_choice && let Some(dead_letters) = &mut self.dead_letters {
             dead_letters.send(self.context, record, stage, &cause).await?;
         }
         let place = dead_letters::place(record);

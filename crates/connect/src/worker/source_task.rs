@@ -3,7 +3,7 @@
 //! When one record stops the task, the records before it are delivered and committed, and none after it is sent. So a
 //! restart begins at that record.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,13 +12,16 @@ use tokio::time::{Instant, timeout};
 use vltava_client::{ProduceError, ProducerRecord};
 use vltava_connect_api::change_event::{Envelope, Operation};
 use vltava_connect_api::marker::Marker;
-use vltava_connect_api::{InvalidRecord, Offsets, Position, Positions, Record, Rejection, SourceBatch, Value};
+use vltava_connect_api::{
+    InvalidRecord, Offsets, Position, Positions, Record, Rejection, SourceBatch, Value, text_fields,
+};
 use vltava_connect_converters::RegistryFailure;
 use vltava_host::clock;
 use vltava_types::ErrorCode;
 
 use super::accepted::{self, Accepted};
 use super::checked_producer::LateRefusal;
+use super::clients::Compaction;
 use super::context::Context;
 use super::destinations::{self, SourceTopics};
 use super::pipeline::Stages;
@@ -61,6 +64,8 @@ struct SourceTask<'a> {
     created_topics: BTreeSet<Arc<str>>,
     /// See [`SourceBatch::keyed_topics`].
     keyed_topics: BTreeSet<Arc<str>>,
+    /// See [`SourceTask::needs_spelled_null`].
+    spells_nulls: BTreeMap<String, bool>,
 }
 
 /// A record after the transforms and converters.
@@ -119,6 +124,7 @@ pub(super) async fn run(
         is_covered: true,
         created_topics: BTreeSet::new(),
         keyed_topics: BTreeSet::new(),
+        spells_nulls: BTreeMap::new(),
     };
     let copied = task.copy(&mut *source).await;
     let outcome = copied.and(task.commit().await);
@@ -220,6 +226,9 @@ impl SourceTask<'_> {
                 }
                 last_topic = Some(record.topic);
             }
+            if encoded.key.is_none() && self.needs_spelled_null(&encoded).await {
+                encoded.key = self.stages.key_converter.spelled_null();
+            }
             if let Some(marker) = Marker::of(&encoded.headers) {
                 if is_diverted && marker.start.is_some() {
                     self.context.on_gap(format!(
@@ -304,6 +313,20 @@ impl SourceTask<'_> {
         Ok(Some(Encoded { record: encoded, contents, is_diverted, is_truncation_event }))
     }
 
+    /// A captured table can lose its key after its topic was created compacted. That must not stop all tables. Compaction
+    /// then keeps its records for as long as the default retention would.
+    async fn needs_spelled_null(&mut self, record: &ProducerRecord) -> bool {
+        if !text_fields::is_captured(&record.headers) {
+            return false;
+        }
+        if !self.spells_nulls.contains_key(&record.topic) {
+            let compaction = Compaction::of(self.context.clients.producers_admin(), &record.topic).await;
+            let is_of_capture = matches!(compaction, Ok(Some(it)) if it.lag_ms >= Compaction::OF_CAPTURE.lag_ms);
+            self.spells_nulls.insert(record.topic.clone(), is_of_capture);
+        }
+        self.spells_nulls[&record.topic]
+    }
+
     /// An invalid name fails the task even with `errors.tolerance=all`, which would otherwise skip all its records.
     async fn create_topic(&mut self, topic: &Arc<str>, contents: Contents) -> anyhow::Result<()> {
         let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
@@ -314,6 +337,7 @@ impl SourceTask<'_> {
         self.options.topic_creation.ensure(topic, contents, &self.context.clients).await?;
         if self.created_topics.len() >= MAX_CREATED_TOPICS {
             self.created_topics.clear();
+            self.spells_nulls.clear();
         }
         self.created_topics.insert(Arc::clone(topic));
         Ok(())

@@ -37,8 +37,8 @@ impl StaleRows {
         self.deleted.insert(key, partition);
     }
 
-    pub(super) fn on_write_by_other_table(&mut self, row: Row) {
-        self.written.remove(&row.id);
+    pub(super) fn on_write_by_other_table(&mut self, id: u128) {
+        self.written.remove(&id);
     }
 
     pub(super) fn on_change_after_cut(&mut self, row: Row, partition: i32) {
@@ -48,7 +48,7 @@ impl StaleRows {
     }
 
     /// The records whose rows are gone. A key with other columns than the present one could select present rows.
-    pub(super) fn places(self) -> HashSet<Place> {
+    pub(super) fn places(&self) -> HashSet<Place> {
         let is_stale = |it: &&Written| {
             self.deleted.get(&it.key) != Some(&it.place.0)
                 && (self.key_forms.is_empty() || self.key_forms.contains(&it.key_form))
@@ -70,7 +70,7 @@ mod tests {
             match &event[..1] {
                 "w" => rows.on_write(row, id, (0, offset)),
                 "d" => rows.on_delete(id, 0),
-                "o" => rows.on_write_by_other_table(row),
+                "o" => rows.on_write_by_other_table(id),
                 _ => rows.on_change_after_cut(row, 0),
             }
         }

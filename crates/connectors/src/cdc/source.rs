@@ -6,7 +6,6 @@ use anyhow::Context as _;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use serde::Deserialize as _;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -52,7 +51,7 @@ pub struct ChangeSource {
 struct Requests {
     signals: Vec<Signal>,
     clears_gaps: bool,
-    /// What a reset of the offsets has left.
+    /// For a connector whose own offset has no memory of withheld names.
     kept: Option<Kept>,
     partitions: Vec<Value>,
     /// Whether the connector's committed offset has the signals, so that the partitions can be deleted.
@@ -128,7 +127,7 @@ impl Source for ChangeSource {
 
     fn resume(&mut self, offsets: &Offsets) -> anyhow::Result<()> {
         let mut own = offsets.get(&partition(&self.prefix)).cloned();
-        self.requests = Requests::default();
+        self.requests = Requests { kept: Kept::newest(offsets), ..Requests::default() };
         for (partition, request) in offsets.iter() {
             if partition.get(SIGNAL_FIELD).is_some() {
                 self.requests.signals.extend(stored::decode_request(request)?);
@@ -137,9 +136,7 @@ impl Source for ChangeSource {
                 let gaps = own.as_mut().and_then(|offset| offset.get_mut("vltava_gaps"));
                 gaps.filter(|gaps| **gaps == request["gaps"]).map(Value::take);
                 self.requests.clears_gaps = true;
-            } else if *partition == self.kept_partition() {
-                self.requests.kept = Some(Kept::deserialize(request)?);
-            } else {
+            } else if *partition != Kept::partition() {
                 continue;
             }
             self.requests.partitions.push(partition.clone());
@@ -150,13 +147,11 @@ impl Source for ChangeSource {
 
     /// Without the memory, the next snapshot would publish the withheld columns that were renamed.
     fn kept_at_reset(&self, offsets: &Offsets) -> Offsets {
-        let mut kept = offsets.only(self.kept_partition());
-        let has_rules = Rules::new(&self.config).is_ok_and(|rules| !rules.is_empty());
-        if let Some(own) = offsets.get(&partition(&self.prefix))
-            && let Ok(memory) = Kept::deserialize(own)
-            && has_rules
+        let mut kept = Offsets::default();
+        if Rules::new(&self.config).is_ok_and(|rules| !rules.is_empty())
+            && let Some(memory) = Kept::newest(offsets)
         {
-            kept.insert(self.kept_partition(), json!(memory));
+            kept.insert(Kept::partition(), json!(memory));
         }
         kept
     }
@@ -217,10 +212,6 @@ impl Source for ChangeSource {
 }
 
 impl ChangeSource {
-    fn kept_partition(&self) -> Value {
-        json!({"vltava_withheld": self.prefix})
-    }
-
     fn start(&self, stored: Option<Offset>) -> anyhow::Result<Starting> {
         let mut options = Options::new(&self.config)?;
         options.policy.is_exactly_once = self.is_exactly_once;

@@ -148,13 +148,15 @@ impl Withholding {
     pub(crate) fn covers_all_columns(&self, oid: u32, table: &TableName) -> bool {
         // No column can have this name.
         let covers = |table| self.rules.treatment(table, "\0") != Treatment::Published;
-        self.state().memory.table(oid).names.iter().chain([table]).any(covers)
+        let state = self.state();
+        let known = state.memory.table(oid);
+        known.names.iter().chain(&known.related_names).chain([table]).any(covers)
     }
 
     /// The memory, as the offset has it.
     pub(crate) fn encoded(&self) -> Arc<str> {
         let State { memory, encoded } = &mut *self.state();
-        Arc::clone(encoded.get_or_insert_with(|| stored::encode_compressed(memory).into()))
+        Arc::clone(encoded.get_or_insert_with(|| crate::compressed::encode(memory).into()))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

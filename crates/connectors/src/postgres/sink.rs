@@ -30,6 +30,7 @@ use anyhow::{Context as _, anyhow};
 use futures::future::{MaybeDone, maybe_done, try_join_all};
 use tokio_postgres::error::SqlState;
 use vltava_connect_api::change_event::{self, NEW_KEY, OLD_KEY};
+use vltava_connect_api::format::Inexact;
 use vltava_connect_api::table_sink::{DELETE_SETTING, MissingValue, StoredOffset, TRUNCATE_SETTING, TableSink};
 use vltava_connect_api::{Config, ConfigError, Kind, Record, Setting, Sink, SinkError};
 use vltava_connect_converters::json::field_types;
@@ -563,7 +564,11 @@ impl Session {
         let mut parameters = options.parameters(&plan.cells, columns).map_err(rejected)?;
         let mut converted_times = Vec::new();
         for (cell @ Cell { column, .. }, parameter) in plan.cells.iter().zip(&parameters) {
-            options.rules.check_spelling(cell, &columns[column]).map_err(rejected)?;
+            if let Err(cause) = options.rules.check_spelling(cell, &columns[column]) {
+                // No setting makes the column take invalid text.
+                let awaits_choice = evolution::holds(cell, &columns[column], &options.rules);
+                return Err(rejected(if awaits_choice { Inexact(format!("{cause:#}")).into() } else { cause }));
+            }
             let times = options.rules.converted_times(parameter, &columns[column]).map_err(rejected)?;
             converted_times.extend(times.into_iter().map(|time| (column.clone(), time)));
         }
@@ -625,10 +630,10 @@ impl Session {
             Purpose::Put(_) if removals.deletes.is_none() => DELETE_SETTING,
             Purpose::Erase | Purpose::Put(_) => return Ok(()),
         };
-        anyhow::bail!(
+        anyhow::bail!(Inexact(format!(
             "the source no longer has a row of table {table}, which may be an archive, because the table had rows or \
              the sink had offsets before; set {unchosen}=true to remove such rows, or {unchosen}=false to keep them"
-        )
+        )))
     }
 
     /// Names the table of a topic or another route, and describes it if it is not known.

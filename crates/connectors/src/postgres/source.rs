@@ -261,7 +261,8 @@ impl Reader {
             }
         } else if self.next_round <= Instant::now() {
             self.next_round = Instant::now() + self.poll_interval;
-            self.round = self.selection.tables(client, &mut batch).await?.into_iter().map(Arc::new).collect();
+            self.round =
+                self.selection.tables(client, &self.offsets, &mut batch).await?.into_iter().map(Arc::new).collect();
             if self.format.is_none() && !self.round.is_empty() {
                 let topics = self.round.iter().map(|table| table.topic.to_string()).collect();
                 let has_offsets = exclusions::has_positions(&self.offsets);

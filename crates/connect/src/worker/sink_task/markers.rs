@@ -3,29 +3,23 @@
 //! The topic tells which rows the source's table has written, so the sink needs no bookkeeping in its destination and
 //! deletes no other row. A crash repeats the marker, because no offset passes it until its rows are gone.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::sync::Arc;
+use std::collections::{BTreeMap, HashSet};
 
 use anyhow::Context as _;
 use vltava_client::{ConsumerRecord, Start, TopicPartition, admin};
-use vltava_connect_api::change_event::{Envelope, Operation, SERVER_NAME};
-use vltava_connect_api::marker::Marker;
+use vltava_connect_api::change_event::{Envelope, Operation};
+use vltava_connect_api::marker::{Marker, offset_in};
 use vltava_connect_api::table_sink::{Row, TRUNCATE_SETTING, fingerprint};
-use vltava_connect_api::{Data, InvalidRecord, Record, SinkError, Value};
+use vltava_connect_api::{InvalidRecord, Record, SinkError, Value};
 use vltava_connect_converters::RegistryFailure;
 use vltava_types::Offset;
 
+use super::writers::{Positions, Writer};
 use super::{SinkTask, partition_of};
 use crate::worker::copy_state::AppliedMarker;
 use crate::worker::dead_letters;
 use crate::worker::scan::{Ranges, Scan};
 use crate::worker::stale_rows::{Place, StaleRows};
-
-/// The connector and the table that have written a record, as far as it tells.
-struct Writer {
-    connector: Option<bytes::Bytes>,
-    table: Option<[Value; 3]>,
-}
 
 impl SinkTask<'_> {
     /// `undone` begins with the marker. Afterwards the consumer continues with the first record that is not applied.
@@ -65,18 +59,17 @@ impl SinkTask<'_> {
         &mut self,
         consumed: &ConsumerRecord,
         marker: Option<Marker>,
-        positions: &mut BTreeMap<TopicPartition, Offset>,
+        positions: &mut Positions,
     ) -> anyhow::Result<()> {
         let topic = &*consumed.topic;
         let log_starts = self.consumer.offsets(topic, admin::EARLIEST).await?;
-        let truncates = self.copy.removals.is_some_and(|removals| removals.truncates == Some(true));
         let marker = match marker {
             Some(marker) => marker,
             // Debezium's truncation. Whether its topic has had all rows is not known.
             None if log_starts.len() == 1 => Marker {
                 start: None,
                 ends: vec![consumed.offset.0],
-                is_traceable: !truncates,
+                is_traceable: !self.has_enabled_truncations(),
                 is_shared: false,
                 table: 0,
             },
@@ -94,8 +87,12 @@ impl SinkTask<'_> {
         let cut = marker.start.as_ref().map_or(&marker.ends, |start| &start.offsets);
         let known = self.copy.durable.topics.get(topic).cloned().unwrap_or_default();
         let applied = known.markers.get(&marker.table).filter(|applied| applied.offset < consumed.offset.0);
-        let mut is_traceable = marker.is_traceable && (applied.is_some() || !known.lacks_history);
-        let (mut before, mut after, mut retained) = (Ranges::new(), Ranges::new(), Ranges::new());
+        // A copy has no row from before its topic.
+        let copies = &self.copy.durable.copies;
+        let is_copy = !copies.is_empty() && copies.values().all(|is_copy| *is_copy);
+        let has_all_rows = marker.is_traceable || (is_copy && !marker.is_shared);
+        let mut is_traceable = has_all_rows && (applied.is_some() || !known.lacks_history);
+        let (mut before, mut after) = (Ranges::new(), Ranges::new());
         for (partition, log_start) in &log_starts {
             let index = partition.partition;
             let first = applied.map_or(0, |applied| offset_in(&applied.cut, index));
@@ -103,13 +100,11 @@ impl SinkTask<'_> {
             before.insert(index, first..offset_in(cut, index));
             let end = positions.get(partition).map_or(0, |position| position.0);
             after.insert(index, offset_in(cut, index).max(log_start.0)..end);
-            retained.insert(index, if marker.is_shared { log_start.0..end } else { after[&index].clone() });
         }
-        let writer = Writer::of(&self.convert(consumed).await.map_err(|(_, error)| error)?);
         if is_traceable {
-            self.erase_stale_rows(topic, &writer, before, after).await?;
+            self.erase_stale_rows(consumed, &marker, before, after, positions).await?;
         } else {
-            self.replace_all_rows(consumed, retained, after, truncates && marker.start.is_none()).await?;
+            self.replace_all_rows(consumed, &marker, after, positions).await?;
         }
         // The checksum of one of Debezium's tables is not known.
         if marker.table != 0 {
@@ -125,7 +120,7 @@ impl SinkTask<'_> {
         consumed: &ConsumerRecord,
         marker: &Marker,
         log_starts: &BTreeMap<TopicPartition, Offset>,
-        positions: &mut BTreeMap<TopicPartition, Offset>,
+        positions: &mut Positions,
     ) -> anyhow::Result<()> {
         for (partition, log_start) in log_starts.iter().filter(|(it, _)| it.partition != consumed.partition) {
             let known = self.copy.partitions.get(partition).and_then(|state| state.next);
@@ -145,11 +140,14 @@ impl SinkTask<'_> {
 
     async fn erase_stale_rows(
         &mut self,
-        topic: &str,
-        writer: &Writer,
+        consumed: &ConsumerRecord,
+        marker: &Marker,
         before: Ranges,
         after: Ranges,
+        positions: &Positions,
     ) -> anyhow::Result<()> {
+        let topic = &*consumed.topic;
+        let writer = Writer::of(&self.convert(consumed).await.map_err(|(_, error)| error)?);
         let mut rows = StaleRows::default();
         let mut scan = Scan::new(&self.context.clients, topic, before.clone());
         while let Some(records) = scan.next().await? {
@@ -157,14 +155,14 @@ impl SinkTask<'_> {
                 let Some(record) = self.convert_change(consumed).await? else { continue };
                 let (key, is_own) = (fingerprint(&consumed.key), writer.may_have_written(&record));
                 if is_delete(&record) {
-                    if is_own && consumed.key.is_some() {
+                    if is_own && consumed.key.is_some() && !self.repeats_delete(marker, record).await? {
                         rows.on_delete(key, consumed.partition);
                     }
                     continue;
                 }
                 match self.identify(record).await? {
                     Some(row) if is_own => rows.on_write(row, key, place(consumed)),
-                    Some(row) => rows.on_write_by_other_table(row),
+                    Some(row) => rows.on_write_by_other_table(row.id),
                     None => {}
                 }
             }
@@ -180,6 +178,12 @@ impl SinkTask<'_> {
         if rows.is_disordered {
             self.deliver_again(topic, after).await?;
         }
+        if !rows.places().is_empty()
+            && let Some(routed) = self.routed(consumed).await?
+        {
+            let others = self.rows_of_others(consumed, marker, &routed, positions).await?;
+            others.into_iter().flatten().for_each(|id| rows.on_write_by_other_table(id));
+        }
         let stale = rows.places();
         let mut scan = Scan::new(&self.context.clients, topic, if stale.is_empty() { Ranges::new() } else { before });
         while let Some(mut records) = scan.next().await? {
@@ -187,6 +191,18 @@ impl SinkTask<'_> {
             self.erase(&records).await?;
         }
         Ok(())
+    }
+
+    /// The sink may have skipped a delete under earlier settings. A reread leaves a row that it still keeps on purpose.
+    async fn repeats_delete(&mut self, marker: &Marker, delete: Record) -> anyhow::Result<bool> {
+        if !self.has_enabled_truncations() {
+            return Ok(false);
+        }
+        Ok(marker.start.is_none() || self.identify(delete).await?.is_some_and(|row| row.is_delete))
+    }
+
+    fn has_enabled_truncations(&self) -> bool {
+        self.copy.removals.is_some_and(|removals| removals.truncates == Some(true))
     }
 
     async fn erase(&mut self, consumed: &[ConsumerRecord]) -> anyhow::Result<()> {
@@ -204,107 +220,51 @@ impl SinkTask<'_> {
         })
     }
 
-    /// Without the earlier records, the table is right only if it has no more rows than the topic accounts for.
-    /// Others may have written the surplus, so only a truncation that the user has enabled `may_clear` the table.
+    /// Without the earlier records, the table is right only if it has no more rows than the topics account for.
     async fn replace_all_rows(
         &mut self,
         consumed: &ConsumerRecord,
-        retained: Ranges,
+        marker: &Marker,
         after: Ranges,
-        may_clear: bool,
+        positions: &Positions,
     ) -> anyhow::Result<()> {
         let cause = "the topic does not show all rows that the source's table wrote";
         let Some(record) = self.routed(consumed).await? else { return Err(cannot_tell(consumed, cause, false)) };
-        let expected = self.count_present_rows(consumed, &record, retained, &after).await?;
+        let table = self.table_sink().table(&record).await?;
+        let others = self.rows_of_others(consumed, marker, &record, positions).await?;
+        let is_shared = others.is_some();
+        let mut present = others.unwrap_or_default();
+        let mut scan = Scan::new(&self.context.clients, &consumed.topic, after.clone());
+        while let Some(records) = scan.next().await? {
+            self.follow_rows(&records, table.as_deref(), None, &mut present).await?;
+        }
+        let expected = present.len() as u64;
         let mut count = self.count_rows(consumed, expected + 1).await?;
         // As after a crash that has followed the emptying below.
         if count.is_some_and(|count| count < expected) {
             self.deliver_again(&consumed.topic, after.clone()).await?;
             count = self.count_rows(consumed, expected + 1).await?;
         }
+        let is_reread = marker.start.is_some();
         if count.is_none_or(|count| count <= expected) {
             return Ok(());
         }
-        if self.is_shared(consumed, &record).await? {
-            return Err(cannot_tell(consumed, &format!("{cause}, and others fill the same target"), false));
+        if is_shared {
+            let cause = format!("{cause}, and others fill the same target");
+            if !is_reread {
+                return Err(cannot_tell(consumed, &cause, false));
+            }
+            // The surplus may well be older rows of the others, and no step of the user's could prove that.
+            let place = dead_letters::place(consumed);
+            self.context.on_gap(format!("{place}: a reread has removed no rows, because {cause}"));
+            return Ok(());
         }
-        if !may_clear {
+        // Other programs may have written the surplus. Only for a truncation has the user chosen to empty the table.
+        if is_reread || !self.has_enabled_truncations() {
             return Err(cannot_tell(consumed, cause, true));
         }
         self.table_sink().clear(&record).await?;
         self.deliver_again(&consumed.topic, after).await
-    }
-
-    /// The rows of the table of `routed` that have a record after the cut, or one of another table of the source.
-    async fn count_present_rows(
-        &mut self,
-        marker: &ConsumerRecord,
-        routed: &Record,
-        retained: Ranges,
-        after: &Ranges,
-    ) -> anyhow::Result<u64> {
-        let table = self.table_sink().table(routed).await?;
-        let writer = Writer::of(routed);
-        let mut present = HashSet::new();
-        let mut scan = Scan::new(&self.context.clients, &marker.topic, retained);
-        while let Some(records) = scan.next().await? {
-            for consumed in &records {
-                let Some(mut record) = self.convert_change(consumed).await? else { continue };
-                if !after[&consumed.partition].contains(&consumed.offset.0) && writer.may_have_written(&record) {
-                    continue;
-                }
-                let is_kept = self.stages.transforms.apply(&mut record).unwrap_or(false);
-                if !is_kept || self.table_sink().table(&record).await? != table {
-                    continue;
-                }
-                match self.table_sink().identify(&record).await? {
-                    Some(row) if row.is_delete => _ = present.remove(&row.id),
-                    Some(row) => _ = present.insert(row.id),
-                    None => {}
-                }
-            }
-        }
-        Ok(present.len() as u64)
-    }
-
-    /// Whether another topic of the sink, or another table in the marker's topic, fills the table of `routed`.
-    async fn is_shared(&mut self, marker: &ConsumerRecord, routed: &Record) -> anyhow::Result<bool> {
-        let table = self.table_sink().table(routed).await?;
-        let writer = Writer::of(routed);
-        let topics: BTreeSet<_> = self.consumer.assignment().map(|partition| partition.topic.clone()).collect();
-        for topic in topics {
-            let Some(destination) = self.stages.transforms.routes().destination(&topic) else { return Ok(true) };
-            let destination = Arc::<str>::from(destination);
-            let is_other_topic = topic != *marker.topic;
-            // Otherwise each record names its table.
-            if let Some(named) =
-                self.table_sink().table(&Record::new(Arc::clone(&destination), Data::default())).await?
-                && is_other_topic
-            {
-                if table == Some(named) {
-                    return Ok(true);
-                }
-                continue;
-            }
-            let starts = self.consumer.offsets(&topic, admin::EARLIEST).await?;
-            let ends = self.consumer.offsets(&topic, admin::LATEST).await?;
-            let ranges = starts.iter().zip(ends.values()).map(|((it, start), end)| (it.partition, start.0..end.0));
-            let mut scan = Scan::new(&self.context.clients, &topic, ranges.collect());
-            while let Some(records) = scan.next().await? {
-                for consumed in &records {
-                    let Some(mut record) = self.convert_change(consumed).await? else { continue };
-                    record.topic = Arc::clone(&destination);
-                    if !writer.may_have_written(&record) && self.table_sink().table(&record).await? == table {
-                        return Ok(true);
-                    }
-                }
-                // Its first records show which table it has.
-                if is_other_topic {
-                    break;
-                }
-            }
-        }
-        Ok(false)
     }
 
     async fn deliver_again(&mut self, topic: &str, ranges: Ranges) -> anyhow::Result<()> {
@@ -333,7 +293,7 @@ impl SinkTask<'_> {
     }
 
     /// `None` for a marker, and for a record that its delivery has rejected.
-    async fn convert_change(&mut self, consumed: &ConsumerRecord) -> anyhow::Result<Option<Record>> {
+    pub(super) async fn convert_change(&mut self, consumed: &ConsumerRecord) -> anyhow::Result<Option<Record>> {
         match self.convert(consumed).await {
             Ok(record) if super::is_marker(&record) => Ok(None),
             Ok(record) => Ok(Some(record)),
@@ -358,26 +318,6 @@ impl SinkTask<'_> {
     }
 }
 
-impl Writer {
-    fn of(record: &Record) -> Self {
-        let header = record.headers.iter().find(|header| header.key == SERVER_NAME.as_bytes());
-        let names =
-            |it: Envelope<'_>| ["name", "schema", "table"].map(|name| it.source(name).cloned().unwrap_or_default());
-        Self {
-            connector: header.and_then(|header| header.value.clone()),
-            table: Envelope::of(&record.value).map(names),
-        }
-    }
-
-    fn may_have_written(&self, record: &Record) -> bool {
-        let other = Self::of(record);
-        match self.table.as_ref().zip(other.table.as_ref()) {
-            Some((own, other)) => own == other,
-            None => self.connector.as_ref().zip(other.connector.as_ref()).is_none_or(|(own, other)| own == other),
-        }
-    }
-}
-
 /// Before the sink's transforms, which may keep a deleted row on purpose.
 fn is_delete(record: &Record) -> bool {
     match (Envelope::of(&record.value), &record.value.value) {
@@ -391,11 +331,6 @@ fn place(record: &ConsumerRecord) -> Place {
     (record.partition, record.offset.0)
 }
 
-/// A partition that was added later has no record before the offsets.
-fn offset_in(offsets: &[i64], partition: i32) -> i64 {
-    offsets.get(partition as usize).copied().unwrap_or(0)
-}
-
 fn cannot_tell(consumed: &ConsumerRecord, cause: &str, can_refill: bool) -> anyhow::Error {
     let repair = match can_refill {
         true => format!(
@@ -405,8 +340,9 @@ fn cannot_tell(consumed: &ConsumerRecord, cause: &str, can_refill: bool) -> anyh
         false => "remove them yourself, and".to_owned(),
     };
     anyhow::Error::new(InvalidRecord(format!(
-        "{}: a table of the source has lost rows, and the sink cannot tell which, because {cause}; {repair} set \
-         {TRUNCATE_SETTING}=false to go on without removing any",
-        dead_letters::place(consumed)
+        "{}: a table of the source may have lost rows, and the sink cannot tell which, because {cause}; {repair} set \
+         offset {} (PATCH /connectors/NAME/offsets) to go on; with {TRUNCATE_SETTING}=false, it never removes such rows",
+        dead_letters::place(consumed),
+        consumed.offset.0 + 1
     )))
 }

@@ -88,24 +88,32 @@ impl SinkTask<'_> {
             self.copy.partitions.insert(partition.clone(), state);
         }
         self.store_copy_state().await?;
-        self.check_expired_topics(partitions).await
+        self.check_expired_partitions(partitions).await
     }
 
-    /// Fails if a topic has lost all of its records before the sink's first. An idle table sends none that would tell.
-    async fn check_expired_topics(&mut self, partitions: &[TopicPartition]) -> anyhow::Result<()> {
-        let starts_at_earliest = self.context.clients.consumer.auto_offset_reset == OffsetReset::Earliest;
-        if self.copy.removals.is_none() || !starts_at_earliest || !self.table_sink().expects_changes() {
+    /// Finds the partitions that have lost all of their records before the sink's first. An idle table sends none that
+    /// would tell.
+    async fn check_expired_partitions(&mut self, partitions: &[TopicPartition]) -> anyhow::Result<()> {
+        if self.copy.removals.is_none() || self.context.clients.consumer.auto_offset_reset != OffsetReset::Earliest {
             return Ok(());
         }
-        let mut unread: BTreeSet<_> = partitions.iter().map(|partition| &partition.topic).collect();
-        for (partition, _) in self.copy.partitions.iter().filter(|(_, state)| state.next.is_some()) {
-            unread.remove(&partition.topic);
-        }
-        for topic in unread {
+        let is_unread = |partition: &&TopicPartition| self.copy.partitions[*partition].next.is_none();
+        let unread: BTreeSet<_> = partitions.iter().filter(is_unread).collect();
+        for topic in BTreeSet::from_iter(unread.iter().map(|partition| &partition.topic)) {
             // A topic that was just created may have no leader yet.
             let starts = self.consumer.offsets(topic, admin::EARLIEST).await.unwrap_or_default();
-            if starts.values().any(|start| start.0 > 0) && starts == self.consumer.offsets(topic, admin::LATEST).await?
+            if starts.values().all(|start| start.0 == 0) {
+                continue;
+            }
+            let ends = self.consumer.offsets(topic, admin::LATEST).await?;
+            let unread = Vec::from_iter(starts.keys().filter(|partition| unread.contains(partition)));
+            if !unread
+                .iter()
+                .any(|partition| starts[*partition].0 > 0 && starts.get(*partition) == ends.get(*partition))
             {
+                continue;
+            }
+            if starts == ends && unread.len() == starts.len() && self.table_sink().expects_changes() {
                 let message = format!(
                     "the copy may be incomplete, because {}: topic {topic} has none left; to repair it, run vltava \
                      connect snapshot CAPTURE TABLE, and restart this task when that is complete; to accept the loss, \
@@ -113,6 +121,10 @@ impl SinkTask<'_> {
                     Doubt::Deleted
                 );
                 return Err(InvalidRecord(message).into());
+            }
+            // The first record of any of them shows whether the rows are captured.
+            for partition in unread {
+                self.copy.partitions.entry(partition.clone()).and_modify(|state| state.doubt = Some(Doubt::Deleted));
             }
         }
         Ok(())
@@ -246,13 +258,13 @@ impl SinkTask<'_> {
         {
             let message = format!(
                 "the copy may be incomplete, because {doubt}: {partition} goes on at offset {}; to repair it, run \
-                 vltava connect snapshot CAPTURE TABLE, and restart this task when that is complete{}",
+                 vltava connect snapshot CAPTURE TABLE for each table of the topic, and restart this task when that is \
+                 complete; {}",
                 first.offset.0,
                 match doubt {
-                    Doubt::Compacted => "; or else empty the table, and reset this connector's offsets",
+                    Doubt::Compacted => "or else empty the table, and reset this connector's offsets",
                     Doubt::Deleted | Doubt::Recreated =>
-                        "; if several tables fill the topic, run it for each, and then set that offset \
-                         (PATCH /connectors/NAME/offsets); to accept the loss, only set the offset",
+                        "if it stops here again, or to accept the loss, set that offset (PATCH /connectors/NAME/offsets)",
                 }
             );
             self.copy.partitions.entry(partition.clone()).and_modify(|state| state.doubt = Some(doubt));
@@ -313,16 +325,21 @@ impl SinkTask<'_> {
         let starts = self.consumer.offsets(&partition.topic, admin::EARLIEST).await?;
         let ends = self.consumer.offsets(&partition.topic, admin::LATEST).await?;
         let Some((start, end)) = starts.get(&markers).zip(ends.get(&markers)) else { return Ok(false) };
-        let missed_end = match doubt {
-            Doubt::Deleted | Doubt::Recreated => starts.get(partition).map_or(0, |start| start.0),
-            Doubt::Compacted => first.offset.0,
+        let is_doubted =
+            |it: &TopicPartition| self.copy.partitions.get(it).is_some_and(|state| state.doubt == Some(doubt));
+        let missed_ends: Vec<_> = match doubt {
+            Doubt::Deleted | Doubt::Recreated => starts.iter().filter(|(it, _)| is_doubted(it)).collect(),
+            Doubt::Compacted => vec![(partition, &first.offset)],
         };
         let ranges: Ranges = [(marker::PARTITION, start.0..end.0)].into();
         let mut scan = Scan::new(&self.context.clients, &partition.topic, ranges);
         while let Some(records) = scan.next().await? {
             let markers = records.iter().filter_map(|record| Marker::of(&record.headers));
             for start in markers.filter(|marker| !marker.is_shared).filter_map(|marker| marker.start) {
-                if start.offsets.get(partition.partition as usize).copied().unwrap_or(0) >= missed_end {
+                if missed_ends
+                    .iter()
+                    .all(|(partition, end)| end.0 <= marker::offset_in(&start.offsets, partition.partition))
+                {
                     return Ok(true);
                 }
             }

@@ -2,13 +2,6 @@
 //!
 //! Kafka allows only primitives in an offset, so structured fields are JSON in a string.
 
-use std::io::{Read as _, Write as _};
-
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
-use flate2::Compression;
-use flate2::read::DeflateDecoder;
-use flate2::write::DeflateEncoder;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -19,10 +12,7 @@ use super::cursor::{Bound, Cursor};
 use super::offset::{Offset, SharedTables};
 use super::position::{Delivered, History, Lsn, MessageKind, Partial, Progress};
 use super::signal::Signal;
-
-/// A larger state of the tables is compressed.
-const MAX_PLAIN_TABLES_BYTES: usize = 1024;
-const MAX_TABLES_BYTES: u64 = 256 << 20;
+use crate::compressed;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OffsetError {
@@ -163,7 +153,7 @@ pub(crate) fn encode(offset: &Offset) -> Value {
         vltava_snapshot_moved: last.map(|last| &last.moved).filter(|moved| !moved.is_empty()).map(text),
         vltava_snapshot_streamed: cursor.map(|cursor| &cursor.streamed).filter(|it| !it.is_empty()).map(text),
         vltava_snapshot_exact: cursor.map(|cursor| cursor.is_exact),
-        vltava_tables: offset.tables.as_ref().map(|tables| tables.encoded(encode_compressed).to_owned()),
+        vltava_tables: offset.tables.as_ref().map(|tables| tables.encoded(compressed::encode).to_owned()),
         vltava_withheld: offset.withheld.as_deref().map(str::to_owned),
         vltava_new_tables: Some(&offset.newcomers).filter(|newcomers| !newcomers.is_empty()).map(text),
         vltava_sightings: Some(&offset.sightings).filter(|sightings| !sightings.is_empty()).map(text),
@@ -188,7 +178,7 @@ pub(crate) fn decode_request(value: &Value) -> Result<Option<Signal>, OffsetErro
 /// The size of the largest fields.
 pub(crate) fn tables_bytes(offset: &Offset) -> usize {
     let withheld = offset.withheld.as_deref().map_or(0, str::len);
-    withheld + offset.tables.as_ref().map_or(0, |tables| tables.encoded(encode_compressed).len())
+    withheld + offset.tables.as_ref().map_or(0, |tables| tables.encoded(compressed::encode).len())
 }
 
 impl Stored {
@@ -240,23 +230,8 @@ impl Stored {
     }
 }
 
-pub(crate) fn encode_compressed(value: &impl Serialize) -> String {
-    let plain = text(value);
-    if plain.len() <= MAX_PLAIN_TABLES_BYTES {
-        return plain;
-    }
-    let mut encoder = DeflateEncoder::new(Vec::new(), Compression::default());
-    BASE64_STANDARD.encode(encoder.write_all(plain.as_bytes()).and_then(|()| encoder.finish()).expect("a vector grows"))
-}
-
 pub(crate) fn decode_compressed<T: DeserializeOwned>(field: &'static str, text: &str) -> Result<T, OffsetError> {
-    if text.starts_with('{') {
-        return parse(field, text);
-    }
-    let (compressed, mut plain) = (BASE64_STANDARD.decode(text).map_err(|it| malformed(field, it))?, String::new());
-    let mut decoder = DeflateDecoder::new(&compressed[..]).take(MAX_TABLES_BYTES);
-    decoder.read_to_string(&mut plain).map_err(|error| malformed(field, error))?;
-    parse(field, &plain)
+    compressed::decode(text).map_err(|error| malformed(field, error))
 }
 
 fn text(value: &impl Serialize) -> String {

@@ -37,6 +37,9 @@ use crate::cdc::records::options::Options;
 use crate::cdc::withholding::Kept;
 use crate::postgres::connection::predecessor;
 
+const MISSED_DELETES: &str =
+    "a new snapshot follows earlier records, so targets may keep rows that were deleted in between";
+
 const MIN_SERVER_VERSION: u32 = 120_000;
 
 /// How often a start that waits for a slot looks for the cause.
@@ -76,9 +79,11 @@ impl Request {
         let mut sql = database.endpoint.connect(Protocol::Sql).await?;
         let server_version = sql.value("SHOW server_version_num", 0).await?.parse()?;
         ensure!(server_version >= MIN_SERVER_VERSION, "change capture needs PostgreSQL 12 or later");
+        let is_new = stored.is_none() && !topics::has_records(&mut sql, &options, &*destinations).await?;
+        // Only a connector that began with empty topics has written the exact format, which outlasts a reset.
         let began_empty = match &stored {
             Some(offset) => offset.began_empty,
-            None => !topics::has_records(&mut sql, &options, &*destinations).await?,
+            None => is_new || options.modes.format == Format::Exact,
         };
         let mut opening =
             Opening { options: &options, database: &database, waits: &waits, sql: &mut sql, server_version };
@@ -95,6 +100,10 @@ impl Request {
             };
             withholding::start(opening.sql, &options, stored.as_ref(), kept, plan.offset.history.as_ref()).await?;
             plan.offset.signals.extend(signals);
+            let has_missed_deletes = !is_new && !plan.continues && plan.offset.cursor.is_some();
+            if has_missed_deletes && policy.removes_rows.unwrap_or(began_empty) {
+                plan.offset.doubt = Some(MISSED_DELETES.to_owned());
+            }
             let opened = opening.with_slot(&plan, replication, slot, batch).await?;
             (plan, opened, Some(start_watchdog(database.endpoint.connect(Protocol::Sql).await?)))
         };

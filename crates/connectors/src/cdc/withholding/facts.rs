@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use vltava_connect_api::Offsets;
 
 use crate::cdc::records::definition::TableName;
 
@@ -49,6 +51,19 @@ pub(crate) struct Kept {
     pub(crate) encoded: String,
     #[serde(rename = "vltava_database")]
     pub(crate) database: Option<String>,
+}
+
+impl Kept {
+    /// Where a reset leaves them, until the connector commits an offset.
+    pub(crate) fn partition() -> Value {
+        json!({"vltava_withheld": "names"})
+    }
+
+    /// Each `topic.prefix` that the connector has had has an offset of its own.
+    pub(crate) fn newest(offsets: &Offsets) -> Option<Self> {
+        let with_memory = offsets.iter().filter_map(|(_, offset)| Some((offset, Self::deserialize(offset).ok()?)));
+        with_memory.max_by_key(|(offset, _)| offset["lsn"].as_u64().unwrap_or(u64::MAX)).map(|(_, kept)| kept)
+    }
 }
 
 impl CatalogTable {

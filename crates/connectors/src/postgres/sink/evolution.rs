@@ -205,7 +205,7 @@ fn common_type(one: &str, other: &str) -> String {
 }
 
 /// Whether the sink and then the server accept the value for the column.
-fn holds(cell: &Cell<'_>, column: &Column, rules: &Rules) -> bool {
+pub(crate) fn holds(cell: &Cell<'_>, column: &Column, rules: &Rules) -> bool {
     let Ok(parameter) = rules.parameter(cell, column) else { return false };
     let Some(text) = parameter.text() else { return true };
     match (&*cell.value, column.shape) {

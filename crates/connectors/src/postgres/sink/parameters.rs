@@ -11,7 +11,6 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::BytesMut;
 use tokio_postgres::types::{Format, IsNull, ToSql, Type as Sql, to_sql_checked};
-use vltava_connect_api::format::Inexact;
 use vltava_connect_api::number::Number;
 use vltava_connect_api::time::{Meaning, NANOS_PER_DAY, NANOS_PER_MILLI, NANOS_PER_SECOND, Temporal, TimeType};
 use vltava_connect_api::{Config, ConfigError, Kind, Schema, Setting, Type, Value};
@@ -128,12 +127,7 @@ impl Rules {
     }
 
     pub(crate) fn check_spelling(&self, cell: &Cell<'_>, column: &Column) -> anyhow::Result<()> {
-        self.require_choice(!self.respells(cell, column), REINTERPRETED, cell)
-    }
-
-    /// As [`Rules::require`], for a change that concerns a whole column, so that skipping its records would lose most rows.
-    pub(crate) fn require_choice(&self, is_exact: bool, problem: &str, cell: &Cell<'_>) -> anyhow::Result<()> {
-        self.require(is_exact, problem).map_err(|error| Inexact(format!("column {}: {error}", cell.column)).into())
+        self.require(!self.respells(cell, column), REINTERPRETED).with_context(|| format!("column {}", cell.column))
     }
 
     /// The times in a parameter that the server converts between an instant and a local time of `db.timezone`.
@@ -383,7 +377,7 @@ impl Rules {
         Ok(Parameter { text: Some(moment.zoned_text()), needs_zone })
     }
 
-    fn require(&self, is_exact: bool, problem: &str) -> anyhow::Result<()> {
+    pub(crate) fn require(&self, is_exact: bool, problem: &str) -> anyhow::Result<()> {
         ensure!(is_exact || self.coerces, "{problem}; change the column, or set {}=true", COERCION.name);
         Ok(())
     }

@@ -352,18 +352,25 @@ impl Planner {
     /// A table with another key than the records' may have a row for each version of a source's row.
     pub(crate) fn check_erasure(&self, record: &Record, table: &str) -> anyhow::Result<()> {
         let has_other_key = self.key_mode == KeyMode::RecordValue && self.deleted_key(record).is_err();
-        ensure!(
-            !has_other_key || self.removals.truncates.is_some(),
-            "the source no longer has a row of table {table}, which may be a history, because the record's key lacks a \
-             field of {}; set {TRUNCATE_SETTING}=true to remove such rows, or {TRUNCATE_SETTING}=false to keep them",
-            self.flavor.key_fields
-        );
-        Ok(())
+        let cause = match &record.value.value {
+            _ if self.removals.truncates.is_some() => return Ok(()),
+            _ if has_other_key => format!("the record's key lacks a field of {}", self.flavor.key_fields),
+            Value::Object(row) if row.contains_key("__deleted") => "its rows have the field __deleted".to_owned(),
+            _ => return Ok(()),
+        };
+        bail!(
+            "the source no longer has a row of table {table}, which may be a history, because {cause}; set \
+             {TRUNCATE_SETTING}=true to remove such rows, or {TRUNCATE_SETTING}=false to keep them"
+        )
     }
 
     /// A delete has no value to take the key from, and its old row has only the columns of the replica identity.
+    /// For a table without a key, those are all.
     fn deleted_key<'a>(&self, record: &'a Record) -> anyhow::Result<Vec<Cell<'a>>> {
-        let key = (&record.key.value, record.key.schema.as_deref());
+        let key = match (&record.key.value, Envelope::of(&record.value).and_then(Envelope::before)) {
+            (Value::Null, Some(before)) => before,
+            (key, _) => (key, record.key.schema.as_deref()),
+        };
         let cells = match (key.0, &self.key_fields[..]) {
             (Value::Object(_), names) => self.fields(key, |name| names.iter().any(|listed| listed == name))?,
             _ => Vec::new(),

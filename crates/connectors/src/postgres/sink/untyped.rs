@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use vltava_connect_api::format::Inexact;
 use vltava_connect_api::{Schema, Value};
 use vltava_connect_converters::json;
 use vltava_connect_converters::json::field_types::{FieldTypes, WHOLE_KEY};
@@ -37,7 +38,8 @@ pub(crate) fn restore<'a>(
         let Some(value) = schema.and_then(|schema| decode(cell, schema)) else { continue };
         match table.and_then(|table| table.columns.get(&cell.column)) {
             Some(column) if column.shape == Shape::Single && matches!(column.scalar, Scalar::Text { .. }) => {
-                rules.require_choice(shows(&cell.value, &value), ENCODED, cell)?;
+                let is_kept = shows(&cell.value, &value);
+                rules.require(is_kept, ENCODED).map_err(|error| Inexact(format!("column {}: {error}", cell.column)))?;
             }
             Some(column) if column.sql_type == cell.sql_type() => {}
             _ => {

@@ -84,7 +84,7 @@ impl Cursor {
         let select = order.select(&table.relation, list, after, limits.horizon);
         client.execute_typed(&format!("DECLARE rows NO SCROLL CURSOR FOR {select}"), &[]).await?;
         let mut schema = Schema::new(Type::Struct(columns.iter().map(|column| column.field.clone()).collect()));
-        schema.name.clone_from(&table.name);
+        schema.name = table.name.as_ref().map(|name| name.table.clone());
         let (schema, rows, places) = (Arc::new(schema), Vec::new(), Vec::new());
         let identity = identity.map(Arc::new);
         Ok(Self { table, identity, columns, schema, limits, fetch: None, rows, places, emitted: 0, is_end: false })

@@ -8,7 +8,9 @@ use serde_json::{Value, json};
 use vltava_connect_api::{Config, ConfigError, Offsets, SourceBatch};
 use vltava_pattern::Pattern;
 
-use super::table::Table;
+use super::select::stored_format;
+use super::table::Name;
+use crate::compressed;
 
 const NAMES: &str = "table.blacklist";
 const PATTERNS: &str = "table.exclude.list";
@@ -16,7 +18,7 @@ const PATTERNS: &str = "table.exclude.list";
 pub(crate) struct Exclusions {
     rules: Vec<Rule>,
     memory: Memory,
-    /// Whether the connector has offsets and no memory. The table of a rule that matches nothing may have been dropped.
+    /// Whether its offsets are from a release or a connector without a memory. The table of a rule that matches nothing may have been dropped.
     has_unknown_past: bool,
 }
 
@@ -30,8 +32,25 @@ struct Rule {
 struct Memory {
     /// The system identifier. In another cluster, the OIDs are those of other tables.
     cluster: i64,
-    /// By each rule that has matched, the OIDs of its tables with a checksum of their last names.
-    tables: BTreeMap<String, BTreeMap<u32, u32>>,
+    /// The rules that have matched.
+    matched: BTreeSet<String>,
+    /// The excluded ones, by OID.
+    tables: BTreeMap<u32, Known>,
+}
+
+#[derive(PartialEq, Serialize, Deserialize)]
+struct Known {
+    last_name: Name,
+    /// Its own and its ancestors' names that a rule has matched.
+    names: BTreeSet<Name>,
+}
+
+/// A table of the catalog.
+pub(crate) struct Listed {
+    pub(crate) oid: u32,
+    /// The table of which it is a partition.
+    pub(crate) parent: Option<u32>,
+    pub(crate) name: Name,
 }
 
 /// The source partition of the memory. A table's has a dot.
@@ -65,64 +84,95 @@ impl Exclusions {
         match offsets.get(&partition()) {
             Some(offset) => {
                 let text = offset["memory"].as_str().unwrap_or_default();
-                self.memory = vltava_json::from_str(text).context("the memory of excluded tables is malformed")?;
+                self.memory = compressed::decode(text).context("the memory of excluded tables is malformed")?;
             }
-            None => self.has_unknown_past = !offsets.is_empty(),
+            None => {
+                let has_format = offsets.iter().any(|(_, offset)| stored_format(offset).is_some());
+                self.has_unknown_past = !offsets.is_empty() && !has_format;
+            }
         }
         Ok(())
     }
 
-    /// Returns the OIDs of the excluded `tables`. The batch commits the memory if that has changed.
+    /// Takes the whole catalog. The batch commits the memory if that has changed.
     pub(crate) fn observe(
         &mut self,
         cluster: i64,
-        tables: &[(u32, Table)],
+        catalog: &[Listed],
+        offsets: &Offsets,
         batch: &mut SourceBatch,
-    ) -> anyhow::Result<BTreeSet<u32>> {
-        let mut memory = Memory { cluster, tables: BTreeMap::new() };
-        for rule in &self.rules {
-            let earlier = self.memory.tables.get(&rule.text);
-            let last_names = BTreeSet::from_iter(earlier.into_iter().flat_map(BTreeMap::values));
-            let mut excluded = BTreeMap::new();
-            for (oid, table) in tables {
-                let name = crc32c::crc32c(table.relation.as_bytes());
-                let has_oid = cluster == self.memory.cluster && earlier.is_some_and(|it| it.contains_key(oid));
-                if has_oid || last_names.contains(&name) || rule.matches(table) {
-                    excluded.insert(*oid, name);
-                }
+    ) -> anyhow::Result<()> {
+        let memory = Memory { cluster, matched: self.matched_rules(catalog)?, tables: self.excluded(cluster, catalog) };
+        for Listed { oid, parent, name } in catalog {
+            if parent.is_some() || !memory.tables.contains_key(oid) || self.matches(name) {
+                continue;
             }
+            let text = format!(
+                "table {} stays withheld, because a rule matches an earlier name or its former root; add its present \
+                 name, or change that rule to read it",
+                name.relation()?
+            );
+            let is_renamed = self.memory.tables.get(oid).is_some_and(|known| known.last_name != *name);
+            if is_renamed && offsets.get(&name.partition()).is_some() {
+                batch.report_gap(format!("it has replaced a table that was read: {text}"));
+            }
+            batch.warn(text);
+        }
+        if memory != self.memory {
+            batch.offsets.insert(partition(), json!({"memory": compressed::encode(&memory)}));
+            batch.needs_commit = true;
+            self.memory = memory;
+        }
+        Ok(())
+    }
+
+    /// As of the last observation.
+    pub(crate) fn contains(&self, oid: u32) -> bool {
+        !self.is_empty() && self.memory.tables.contains_key(&oid)
+    }
+
+    fn matched_rules(&self, catalog: &[Listed]) -> anyhow::Result<BTreeSet<String>> {
+        for rule in self.rules.iter().filter(|rule| !self.memory.matched.contains(&rule.text)) {
+            let remembered = self.memory.tables.values().flat_map(|known| &known.names);
+            let mut names = catalog.iter().map(|table| &table.name).chain(remembered);
             ensure!(
-                !excluded.is_empty() || earlier.is_some() || self.has_unknown_past,
+                self.has_unknown_past || names.any(|name| rule.matches(name)),
                 "{} in {} matches no table, so the task might publish what it should withhold; correct or remove it",
                 rule.text,
                 if rule.pattern.is_some() { PATTERNS } else { NAMES }
             );
-            memory.tables.insert(rule.text.clone(), excluded);
         }
-        let excluded = BTreeSet::from_iter(memory.tables.values().flat_map(BTreeMap::keys).copied());
-        for (oid, table) in tables {
-            if excluded.contains(oid) && !self.rules.iter().any(|rule| rule.matches(table)) {
-                batch.warn(format!(
-                    "{} stays withheld, because a rule has matched an earlier name; add its present name, or remove \
-                     that rule to read it",
-                    table.description()
-                ));
+        Ok(self.rules.iter().map(|rule| rule.text.clone()).collect())
+    }
+
+    fn excluded(&self, cluster: i64, catalog: &[Listed]) -> BTreeMap<u32, Known> {
+        let by_name: BTreeMap<_, _> = self.memory.tables.values().map(|known| (&known.last_name, known)).collect();
+        let by_oid: BTreeMap<_, _> = catalog.iter().map(|table| (table.oid, table)).collect();
+        let mut excluded = BTreeMap::new();
+        for table in catalog {
+            let mut names = BTreeSet::new();
+            for Listed { oid, name, .. } in std::iter::successors(Some(table), |it| by_oid.get(&it.parent?).copied()) {
+                let itself = self.memory.tables.get(oid).filter(|_| cluster == self.memory.cluster);
+                let earlier = itself.into_iter().chain(by_name.get(name).copied()).flat_map(|known| &known.names);
+                names.extend(earlier.chain([name]).filter(|name| self.matches(name)).cloned());
+            }
+            if !names.is_empty() {
+                excluded.insert(table.oid, Known { last_name: table.name.clone(), names });
             }
         }
-        if memory != self.memory {
-            batch.offsets.insert(partition(), json!({"memory": json!(memory).to_string()}));
-            batch.needs_commit = true;
-            self.memory = memory;
-        }
-        Ok(excluded)
+        excluded
+    }
+
+    fn matches(&self, name: &Name) -> bool {
+        self.rules.iter().any(|rule| rule.matches(name))
     }
 }
 
 impl Rule {
-    fn matches(&self, table: &Table) -> bool {
+    fn matches(&self, name: &Name) -> bool {
         match &self.pattern {
-            Some(pattern) => table.matches(pattern),
-            None => table.is_named(&self.text),
+            Some(pattern) => name.matches(pattern),
+            None => name.is(&self.text),
         }
     }
 }

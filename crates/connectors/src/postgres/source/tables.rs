@@ -1,24 +1,26 @@
 //! Finds the tables that a source's settings select.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use anyhow::ensure;
 use serde_json::json;
-use tokio_postgres::Client;
-use vltava_connect_api::{Config, ConfigError, SourceBatch};
+use tokio_postgres::{Client, Row};
+use vltava_connect_api::{Config, ConfigError, Offsets, SourceBatch};
 use vltava_host::log::warn;
 use vltava_pattern::Pattern;
 
-use super::exclusions::Exclusions;
+use super::exclusions::{Exclusions, Listed};
 use super::storage;
-use super::table::Table;
+use super::table::{Name, Table};
 use crate::postgres::connection::untyped;
-use crate::postgres::values::names::{SINK_TABLES, quote};
+use crate::postgres::values::names::SINK_TABLES;
 
-const LIST_TABLES: &str = "SELECT current_database()::text, n.nspname::text, c.relname::text, c.relispartition, \
-    c.relkind IN ('v', 'f'), c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
-    WHERE strpos($1, c.relkind::text) > 0 AND n.nspname LIKE $2 AND current_database() LIKE $3 \
-    AND n.nspname <> 'information_schema' AND n.nspname !~ '^pg_' ORDER BY 2, 3";
+/// With `$4`, it also lists the tables that the filters leave out.
+const LIST_TABLES: &str = "SELECT * FROM (SELECT current_database()::text, n.nspname::text, c.relname::text, c.oid, \
+    (SELECT inhparent FROM pg_inherits WHERE inhrelid = c.oid AND c.relispartition), c.relkind IN ('v', 'f'), \
+    strpos($1, c.relkind::text) > 0 AND n.nspname LIKE $2 AND current_database() LIKE $3 AS passes \
+    FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.relkind IN ('r', 'p', 'v', 'm', 'f') \
+    AND n.nspname <> 'information_schema' AND n.nspname !~ '^pg_') t WHERE passes OR $4::text::bool ORDER BY 2, 3";
 
 pub(crate) struct Selection {
     query: Option<String>,
@@ -66,47 +68,54 @@ impl Selection {
         })
     }
 
-    pub(crate) async fn tables(&mut self, client: &Client, batch: &mut SourceBatch) -> anyhow::Result<Vec<Table>> {
+    pub(crate) async fn tables(
+        &mut self,
+        client: &Client,
+        offsets: &Offsets,
+        batch: &mut SourceBatch,
+    ) -> anyhow::Result<Vec<Table>> {
         if let Some(query) = &self.query {
             return Ok(vec![Table {
                 relation: format!("({}\n)", query.trim_end_matches(';')),
                 name: None,
-                qualified_names: Vec::new(),
                 is_computed: true,
                 topic: self.topic_prefix.as_str().into(),
                 partition: json!({"query": "query"}),
             }]);
         }
-        let mut missing = self.whitelist.clone();
-        let mut found = Vec::new();
-        let mut selected = BTreeSet::new();
-        let filters = [&self.kinds, &self.schema_pattern, &self.catalog_pattern];
-        for row in client.query_typed(LIST_TABLES, &untyped(&filters)).await? {
-            let (database, schema, name): (&str, &str, &str) = (row.try_get(0)?, row.try_get(1)?, row.try_get(2)?);
-            let table = Table {
-                relation: format!("{}.{}", quote(schema)?, quote(name)?),
-                name: Some(name.to_owned()),
-                qualified_names: vec![format!("{schema}.{name}"), format!("{database}.{schema}.{name}")],
-                is_computed: row.try_get(4)?,
-                topic: format!("{}{name}", self.topic_prefix).into(),
-                partition: json!({"protocol": "1", "table": format!("{schema}.{name}")}),
-            };
-            missing.retain(|listed| !table.is_named(listed));
-            let oid: u32 = row.try_get(5)?;
-            if self.selects(&table, row.try_get(3)?) {
-                selected.insert(oid);
-            }
-            found.push((oid, table));
-        }
+        let lists_all = (!self.exclusions.is_empty()).to_string();
+        let parameters = [&self.kinds, &self.schema_pattern, &self.catalog_pattern, &lists_all];
+        let rows = client.query_typed(LIST_TABLES, &untyped(&parameters)).await?;
+        let listed = |row: &Row| {
+            let name = Name { database: row.try_get(0)?, schema: row.try_get(1)?, table: row.try_get(2)? };
+            anyhow::Ok(Listed { name, oid: row.try_get(3)?, parent: row.try_get(4)? })
+        };
+        let catalog = rows.iter().map(listed).collect::<Result<Vec<_>, _>>()?;
         if !self.exclusions.is_empty() {
-            let cluster = storage::server(client).await?.cluster;
-            selected = &selected - &self.exclusions.observe(cluster, &found, batch)?;
+            self.exclusions.observe(storage::server(client).await?.cluster, &catalog, offsets, batch)?;
         }
-        let mut tables = BTreeMap::new();
-        for (_, table) in found.into_iter().filter(|(oid, _)| selected.contains(oid)) {
-            let name = table.name.clone().unwrap_or_default();
-            let other = tables.insert(name.clone(), table);
-            ensure!(other.is_none(), "several schemas have a table {name}; name its schema in table.whitelist");
+        let (mut tables, mut missing) = (BTreeMap::new(), self.whitelist.clone());
+        for (Listed { oid, parent, name }, row) in catalog.into_iter().zip(&rows) {
+            if !row.try_get::<_, bool>("passes")? {
+                continue;
+            }
+            missing.retain(|listed| !name.is(listed));
+            if !self.selects(&name, parent.is_some()) || self.exclusions.contains(oid) {
+                continue;
+            }
+            let short = name.table.clone();
+            ensure!(
+                !tables.contains_key(&short),
+                "several schemas have a table {short}; name its schema in table.whitelist"
+            );
+            let table = Table {
+                relation: name.relation()?,
+                is_computed: row.try_get(5)?,
+                topic: format!("{}{short}", self.topic_prefix).into(),
+                partition: name.partition(),
+                name: Some(name),
+            };
+            tables.insert(short, table);
         }
         if !missing.is_empty() {
             let problem = format!("table.whitelist names tables that do not exist: {}", missing.join(", "));
@@ -121,13 +130,12 @@ impl Selection {
     }
 
     /// A partition is read through its parent, and a sink's own table is not read, unless they are listed by name.
-    fn selects(&self, table: &Table, is_partition: bool) -> bool {
+    fn selects(&self, name: &Name, is_partition: bool) -> bool {
         if !self.whitelist.is_empty() {
-            return self.whitelist.iter().any(|name| table.is_named(name));
+            return self.whitelist.iter().any(|listed| name.is(listed));
         }
-        let is_sink_table = table.name.as_deref().is_some_and(|name| SINK_TABLES.contains(&name));
-        let is_included = self.included.is_empty() || self.included.iter().any(|pattern| table.matches(pattern));
-        is_included && !is_partition && !is_sink_table
+        let is_included = self.included.is_empty() || self.included.iter().any(|pattern| name.matches(pattern));
+        is_included && !is_partition && !SINK_TABLES.contains(&name.table.as_str())
     }
 }
 
