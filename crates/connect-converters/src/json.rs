@@ -182,6 +182,11 @@ pub fn from_text(text: &str, schema: Option<&Schema>) -> anyhow::Result<Value> {
     read::value(text, schema, PLAIN, 0)
 }
 
+/// As [`from_text`], but drops the fields that the schema lacks.
+pub fn declared_fields(text: &str, schema: &Schema) -> anyhow::Result<Value> {
+    read::value(text, Some(schema), Options { drops_undeclared: true, ..PLAIN }, 0)
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

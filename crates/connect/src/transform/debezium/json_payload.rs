@@ -42,7 +42,7 @@ impl Expansion {
         ensure!(text.starts_with(['{', '[']), "it is no JSON object or array");
         let text = text.trim_end();
         let schema = self.infer(&json::from_text(text, None)?, name)?.context("it is an empty array")?;
-        Ok(Data { value: json::from_text(text, Some(&schema))?, schema: Some(schema) })
+        Ok(Data { value: json::declared_fields(text, &schema)?, schema: Some(schema) })
     }
 
     /// `None` for a value that is left out.
@@ -107,4 +107,16 @@ fn merge(left: &Arc<Schema>, right: &Arc<Schema>) -> anyhow::Result<Arc<Schema>>
         _ => bail!("the items of an array have different types"),
     };
     Ok(Schema::new(kind).with_optional(true).with_name(left.name.clone()).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_empty_array_is_left_out_of_an_expanded_payload() {
+        let expansion = Expansion { keeps_nulls: false, keeps_empty_arrays: false };
+        let expanded = expansion.expand(r#"{"a":1,"b":[]}"#, "payload").unwrap();
+        assert_eq!(expanded.value, json::from_text(r#"{"a":1}"#, None).unwrap());
+    }
 }
