@@ -242,11 +242,12 @@ def test_a_backfill_clears_only_the_gaps_that_it_repairs(worker, source, name):
         expect_gaps(worker, name, count)
     assert "vltava_gaps" not in offset(worker, name)
 
+    # The table has other columns, which a backfill repairs, and another key, which it does not.
     source.sql("ALTER TABLE t RENAME id TO code")
-    expect_gaps(worker, name, 1)
+    expect_gaps(worker, name, 2)
     command(worker, "snapshot", name, "public.t")
     catch_up(worker, source, name)
-    expect_gaps(worker, name, 1)
+    expect_gaps(worker, name, 2)
 
 
 def test_an_offset_that_passes_the_cause_of_a_gap_records_it(worker, source, name):

@@ -252,6 +252,10 @@ impl Planner {
             ensure!(skips, "{what}; set delete.enabled=true, or filter tombstones out");
             return Ok(empty(Action::Delete, true));
         }
+        // The tombstone of a table without a key names no row.
+        if envelope.is_none() && is_delete && record.key.value == Value::Null && Sender::of(record) == Sender::Vltava {
+            return Ok(empty(Action::Delete, true));
+        }
         let mut cells = if is_delete && self.key_mode == KeyMode::RecordValue {
             self.deleted_key(record)?
         } else {
