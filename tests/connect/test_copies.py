@@ -280,6 +280,8 @@ def test_a_truncation_leaves_the_rows_that_have_moved_to_another_table(make_work
     expect_rows(copy, "SELECT id FROM t WHERE n = 0", "2")
     source.sql("TRUNCATE t")
     expect_rows(copy, IDS, "2,100")
+    source.sql("TRUNCATE u; INSERT INTO u VALUES (101)")
+    expect_rows(copy, IDS, "101")
 
 
 @pytest.mark.long

@@ -345,7 +345,7 @@ def test_a_tolerant_sink_skips_no_record_that_waits_for_a_choice(worker, cluster
     origin.sql("""CREATE TABLE t (id int PRIMARY KEY, v text); INSERT INTO t VALUES (1, 'abc'), (2, '1.10');
         CREATE TABLE respelled (id int PRIMARY KEY, v float8)""")
     worker.create(reader("capture", origin, name) | {"table.include.list": "public.t"})
-    worker.create(writer(origin, name, "respelled") | tolerant)
+    worker.create(writer(origin, name, "respelled") | tolerant | {"schema.evolution": "none"})
     expect_failure(worker, f"{name}_respelled", "offset 1", "vltava.coercion.enable")
     schema = {"type": "struct", "fields": [{"field": "id", "type": "int32"}]}
     record = json.dumps({"schema": schema, "payload": {"id": 1, "v": 2}}).encode()

@@ -86,7 +86,8 @@ impl SinkTask<'_> {
 
         let cut = marker.start.as_ref().map_or(&marker.ends, |start| &start.offsets);
         let known = self.copy.durable.topics.get(topic).cloned().unwrap_or_default();
-        let applied = known.markers.get(&marker.table).filter(|applied| applied.offset < consumed.offset.0);
+        // Debezium's tables all have the checksum 0.
+        let applied = known.markers.get(&marker.table).filter(|it| marker.table != 0 && it.offset < consumed.offset.0);
         // A copy has no row from before its topic.
         let copies = &self.copy.durable.copies;
         let is_copy = !copies.is_empty() && copies.values().all(|is_copy| *is_copy);
@@ -106,11 +107,8 @@ impl SinkTask<'_> {
         } else {
             self.replace_all_rows(consumed, &marker, after, positions).await?;
         }
-        // The checksum of one of Debezium's tables is not known.
-        if marker.table != 0 {
-            let applied = AppliedMarker { offset: consumed.offset.0, cut: cut.clone() };
-            self.copy.durable.topics.entry(topic.to_owned()).or_default().markers.insert(marker.table, applied);
-        }
+        let applied = AppliedMarker { offset: consumed.offset.0, cut: cut.clone() };
+        self.copy.durable.topics.entry(topic.to_owned()).or_default().markers.insert(marker.table, applied);
         Ok(())
     }
 
@@ -181,7 +179,9 @@ impl SinkTask<'_> {
         if !rows.places().is_empty()
             && let Some(routed) = self.routed(consumed).await?
         {
-            let others = self.rows_of_others(consumed, marker, &routed, positions).await?;
+            let mut topics = self.assigned_topics();
+            topics.remove(topic);
+            let others = self.rows_of_others(consumed, marker, &routed, topics, positions).await?;
             others.into_iter().flatten().for_each(|id| rows.on_write_by_other_table(id));
         }
         let stale = rows.places();
@@ -231,7 +231,7 @@ impl SinkTask<'_> {
         let cause = "the topic does not show all rows that the source's table wrote";
         let Some(record) = self.routed(consumed).await? else { return Err(cannot_tell(consumed, cause, false)) };
         let table = self.table_sink().table(&record).await?;
-        let others = self.rows_of_others(consumed, marker, &record, positions).await?;
+        let others = self.rows_of_others(consumed, marker, &record, self.assigned_topics(), positions).await?;
         let is_shared = others.is_some();
         let mut present = others.unwrap_or_default();
         let mut scan = Scan::new(&self.context.clients, &consumed.topic, after.clone());

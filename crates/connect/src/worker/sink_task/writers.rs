@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use vltava_client::{ConsumerRecord, TopicPartition, admin};
 use vltava_connect_api::change_event::{Envelope, SERVER_NAME};
-use vltava_connect_api::marker::Marker;
+use vltava_connect_api::marker::{Marker, offset_in};
 use vltava_connect_api::{Data, Record, Value};
 use vltava_types::Offset;
 
@@ -21,20 +21,24 @@ pub(super) struct Writer {
 }
 
 impl SinkTask<'_> {
-    /// The ids of the rows that others have in the table of `routed`, as far as the topics show them. `None` if no other
+    pub(super) fn assigned_topics(&self) -> BTreeSet<String> {
+        self.consumer.assignment().map(|partition| partition.topic.clone()).collect()
+    }
+
+    /// The ids of the rows that others have in the table of `routed`, as far as `topics` show them. `None` if no other
     /// fills that table.
     pub(super) async fn rows_of_others(
         &mut self,
         consumed: &ConsumerRecord,
         marker: &Marker,
         routed: &Record,
+        topics: BTreeSet<String>,
         positions: &Positions,
     ) -> anyhow::Result<Option<HashSet<u128>>> {
         let table = self.table_sink().table(routed).await?;
         let writer = Writer::of(routed);
         let mut rows = HashSet::new();
         let mut is_shared = false;
-        let topics: BTreeSet<_> = self.consumer.assignment().map(|partition| partition.topic.clone()).collect();
         for topic in topics {
             let is_own = topic == *consumed.topic;
             // `None` if each record names its table.
@@ -47,8 +51,13 @@ impl SinkTask<'_> {
             }
             is_shared |= named.is_some() && (!is_own || marker.is_shared);
             let starts = self.consumer.offsets(&topic, admin::EARLIEST).await?;
-            let range = |(it, start): (&TopicPartition, &Offset)| {
-                (it.partition, start.0..positions.get(it).map_or(0, |position| position.0))
+            // The records before another table's cut may show rows that its marker has removed.
+            let applied = self.copy.durable.topics.get(&topic).into_iter().flat_map(|known| &known.markers);
+            let cuts = Vec::from_iter(applied.filter(|(table, _)| !is_own || **table != marker.table));
+            let range = |(it, log_start): (&TopicPartition, &Offset)| {
+                let start =
+                    cuts.iter().map(|(_, applied)| offset_in(&applied.cut, it.partition)).fold(log_start.0, i64::max);
+                (it.partition, start..positions.get(it).map_or(0, |position| position.0))
             };
             let mut scan = Scan::new(&self.context.clients, &topic, starts.iter().map(range).collect());
             let mut fills_table = is_own || named.is_some();
