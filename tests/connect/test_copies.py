@@ -95,7 +95,7 @@ def reconfigure(worker, settings):
 
 
 def router(topic):
-    settings = {"type": "org.apache.kafka.connect.transforms.RegexRouter", "regex": r".*\.(public|s)\..*", "replacement": topic}
+    settings = {"type": "RegexRouter", "regex": r".*\.(public|s)\..*", "replacement": topic}
     return {"transforms": "r"} | {f"transforms.r.{name}": value for name, value in settings.items()}
 
 
