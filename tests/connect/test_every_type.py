@@ -331,9 +331,14 @@ def test_a_table_that_was_created_for_plain_json_keeps_its_counts_and_gets_no_ba
         CREATE TABLE older (id bigint PRIMARY KEY, day bigint, price text);
         COMMENT ON TABLE older IS 'Managed by Vltava'""")
     worker.create(reader("polling", origin, name) | plain)
-    worker.create(writer(origin, name, "older") | plain | {"errors.tolerance": "all"})
-    expect_failure(worker, f"{name}_older", 'column "price"', "vltava.coercion.enable")
+    compatible = {"extended.headers.enabled": "false", "table.include.list": "public.t"}
+    worker.create(reader("capture", origin, f"{name}_2") | compatible | plain)
+    worker.create(writer(origin, f"{name}_2", "older") | plain | {"errors.tolerance": "all"})
+    expect_failure(worker, f"{name}_2_older", 'column "price"', "vltava.coercion.enable")
     assert origin.sql("SELECT * FROM older") == "1|2|"
+    origin.sql("CREATE TABLE texts (id int PRIMARY KEY, day text, price text); COMMENT ON TABLE texts IS 'Ours'")
+    worker.create(writer(origin, name, "texts") | plain)
+    expect_rows(origin, "SELECT * FROM texts ORDER BY id", "1|1970-01-03|\n2||12.50")
     rename = {"transforms": "r", "transforms.r.type": "ReplaceField$Value", "transforms.r.renames": "price:cost"}
     worker.create(writer(origin, name, "renamed") | plain | rename)
     expect_rows(origin, "SELECT * FROM renamed ORDER BY id", "1|1970-01-03|\n2||12.50")

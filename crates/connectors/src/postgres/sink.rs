@@ -546,14 +546,15 @@ impl Session {
         });
         if options.alters_tables {
             match self.evolve(options, &plan, destination).await {
-                Ok(None) => {
-                    evolution::make_readable(&mut plan, destination, options.creates_tables).map_err(rejected)?
-                }
+                Ok(None) => {}
                 // The records before this one are written first.
                 _ if index > 0 => return Ok(Step::Wait),
                 Ok(Some(alteration)) => return Ok(Step::Alter(alteration)),
                 Err(error) => return Err(error.into()),
             }
+        }
+        if options.alters_tables || plan.is_exact {
+            evolution::make_readable(&mut plan, destination, options.creates_tables).map_err(rejected)?;
         }
         if let Some(Cell { column, .. }) = plan.cells.iter().find(|cell| !has_column(&cell.column)) {
             let setting = planner.flavor.to_evolve;

@@ -73,7 +73,8 @@ pub(crate) fn changes(plan: &Plan<'_>, table: &Destination, rules: &Rules, creat
 }
 
 /// Lets the text columns of an own table get the meaning of Debezium's logical types, since a column stays text when
-/// the source's becomes a date. Keys and other tables get the count or the struct, which their stored rows must match.
+/// the source's becomes a date. Keys get the count or the struct, which their stored rows must match. So do other
+/// tables, unless the record has the exact format.
 pub(crate) fn make_readable(plan: &mut Plan<'_>, table: &Destination, creates_tables: bool) -> anyhow::Result<()> {
     let is_text = |column: &Column| matches!(column.scalar, Scalar::Text { .. }) && !column.is_key;
     for index in plan.key_count..plan.cells.len() {
@@ -81,7 +82,7 @@ pub(crate) fn make_readable(plan: &mut Plan<'_>, table: &Destination, creates_ta
         if let Some(schema) = cell.schema
             && !matches!(*cell.value, Value::Null | Value::String(_))
             && table.columns.get(&cell.column).is_some_and(is_text)
-            && is_own(plan, table, creates_tables)
+            && (plan.is_exact || is_own(plan, table, creates_tables))
             && let Some(value) =
                 logical::readable(&cell.value, schema).with_context(|| format!("column {}", cell.column))?
         {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use vltava_connect_api::change_event::{self, Envelope, Operation};
+use vltava_connect_api::format::Format;
 use vltava_connect_api::table_sink::{DELETE_SETTING, Removals, TRUNCATE_SETTING};
 use vltava_connect_api::text_fields::TextFields;
 use vltava_connect_api::{Config, ConfigError, Kind, Record, Schema, Setting, Value, spelling};
@@ -74,6 +75,8 @@ pub(crate) struct Plan<'a> {
     pub(crate) action: Action,
     /// Whether the settings leave this delete or truncation out.
     pub(crate) is_skipped: bool,
+    /// Whether the record has the exact format, with which no earlier release has filled a table.
+    pub(crate) is_exact: bool,
     /// One for each parameter; those of the primary key come first.
     pub(crate) cells: Vec<Cell<'a>>,
     pub(crate) key_count: usize,
@@ -241,7 +244,9 @@ impl Planner {
         let envelope = Envelope::of(&record.value).filter(|envelope| self.unwraps(*envelope, has_column));
         let (row, schema) = envelope.map_or((&record.value.value, record.value.schema.as_deref()), Envelope::after);
         let operation = envelope.map(|envelope| envelope.operation);
-        let empty = |action, is_skipped| Plan { action, is_skipped, cells: Vec::new(), key_count: 0, table, row };
+        let is_exact = Format::of(&record.headers) == Format::Exact;
+        let empty =
+            |action, is_skipped| Plan { action, is_skipped, is_exact, cells: Vec::new(), key_count: 0, table, row };
         if operation == Some(Operation::Truncate) {
             return Ok(empty(Action::Truncate, self.removals.truncates != Some(true)));
         }
@@ -294,7 +299,7 @@ impl Planner {
         let action = if is_delete { Action::Delete } else { self.action };
         let needed = if action == Action::Update { key_count + 1 } else { 1 };
         ensure!(cells.len() >= needed, "the value has no fields to write");
-        Ok(Plan { action, is_skipped: false, cells, key_count, table, row })
+        Ok(Plan { action, is_skipped: false, is_exact, cells, key_count, table, row })
     }
 
     /// The key that the row of this record had before it was changed, if its header can be read. A field that a

@@ -8,7 +8,7 @@ use vltava_connect_api::{Schema, Value};
 use vltava_connect_converters::json;
 use vltava_connect_converters::json::field_types::{FieldTypes, WHOLE_KEY};
 
-use super::destination::{Destination, Scalar, Shape};
+use super::destination::{Column, Destination, Scalar, Shape};
 use super::parameters::Rules;
 use super::statement::{Cell, Plan};
 
@@ -25,6 +25,7 @@ pub(crate) fn restore<'a>(
         return Ok(());
     }
     let find = |name: &str| types.iter().find_map(|types| types.get(name)).map(|schema| &**schema);
+    let is_text = |column: &Column| column.shape == Shape::Single && matches!(column.scalar, Scalar::Text { .. });
     let has_single_key = plan.key_count == 1;
     for (index, cell) in plan.cells.iter_mut().enumerate() {
         if cell.schema.is_some() || cell.is_epoch_time || cell.is_unchanged {
@@ -37,11 +38,11 @@ pub(crate) fn restore<'a>(
         };
         let Some(value) = schema.and_then(|schema| decode(cell, schema)) else { continue };
         match table.and_then(|table| table.columns.get(&cell.column)) {
-            Some(column) if column.shape == Shape::Single && matches!(column.scalar, Scalar::Text { .. }) => {
+            Some(column) if is_text(column) && (!plan.is_exact || column.is_key) => {
                 let is_kept = shows(&cell.value, &value);
                 rules.require(is_kept, ENCODED).map_err(|error| Inexact(format!("column {}: {error}", cell.column)))?;
             }
-            Some(column) if column.sql_type == cell.sql_type() => {}
+            Some(column) if !is_text(column) && column.sql_type == cell.sql_type() => {}
             _ => {
                 cell.value = Cow::Owned(value);
                 cell.schema = schema;
