@@ -210,6 +210,10 @@ def is_equal(kind, target, original, copy):
             return f"{column}::{kind.type}::text"
         if declared in (*TEXTS, "jsonb") and kind.type in ("date", "money", *FLOATS):
             column, declared = f"{column}::text::{kind.type}", kind.type
+        if declared in TEXTS and kind.type.startswith("timestamptz") and kind.family == "instant":
+            # PostgreSQL does not read the signed years of ISO 8601, in which -1 is 2 BC.
+            era = f"substr({column}, 2, 4)::int + 1 || substr({column}, 6) || ' BC'"
+            column = f"(CASE WHEN {column} ~ '^-[0-9]' THEN {era} ELSE ltrim({column}, '+') END)"
         if kind.family == "instant" and declared not in TEXTS:
             return f"extract(epoch FROM {column})"
         column = f"{column}{'' if declared == 'money' else '::text'}::{WIDEST[kind.family]}"
