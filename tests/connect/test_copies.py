@@ -16,7 +16,7 @@ from test_postgres import encoded, expect_rows, sink
 
 from harness.connect import TIMEOUT
 from harness.processes import binary, wait_for
-from harness.topics import create_topic, produce
+from harness.topics import consume, create_topic, produce
 
 DOCS = Path(__file__).parents[2] / "docs/develop"
 TABLE = "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t SELECT g, g FROM generate_series(1, 9) g"
@@ -230,7 +230,7 @@ def test_one_reread_does_not_repair_a_topic_of_several_tables(make_worker, clust
 
 
 @pytest.mark.long
-def test_a_table_that_loses_its_key_does_not_stop_the_capture(make_worker, source, copy, name):
+def test_a_table_that_loses_its_key_does_not_stop_the_capture(make_worker, cluster, source, copy, name):
     source.sql(f"{TABLE}; ALTER TABLE t REPLICA IDENTITY FULL")
     settings = default_sink(copy, f"{name}.public.t", f"{name}_sink")
     settings |= {"primary.key.mode": "record_value", "primary.key.fields": "id"}
@@ -238,6 +238,23 @@ def test_a_table_that_loses_its_key_does_not_stop_the_capture(make_worker, sourc
     wait_for_offset(worker, name)
     source.sql("ALTER TABLE t DROP CONSTRAINT t_pkey; INSERT INTO t VALUES (10); DELETE FROM t WHERE id < 9")
     expect_rows(copy, IDS, "9,10")
+    keys = [record.key() for record in consume(cluster, f"{name}.public.t", 12)]
+    assert len(set(keys)) == 12 and json.loads(keys[-1])["payload"] is None
+    source.sql("TRUNCATE t; INSERT INTO t VALUES (11)")
+    expect_rows(copy, IDS, "11")
+
+
+@pytest.mark.long
+def test_a_second_database_takes_no_rows_from_a_topic_of_the_first(make_worker, source, copy, name):
+    second = source.create(f"{name}_2")
+    source.sql(TABLE)
+    second.sql("CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (100)")
+    worker = make_worker().start(capture(source, name), default_sink(copy, f"{name}.public.t", f"{name}_sink"))
+    expect_rows(copy, "SELECT count(*) FROM t", "9")
+    worker.create(capture(second, second.name, {"topic.prefix": name}))
+    wait_for_offset(worker, second.name)
+    second.sql("INSERT INTO t VALUES (101)")
+    expect_rows(copy, IDS, "1,2,3,4,5,6,7,8,9,100,101")
 
 
 def test_a_new_snapshot_removes_the_rows_that_were_deleted_before_it(make_worker, source, copy, name):

@@ -175,6 +175,9 @@ def test_an_excluded_table_stays_withheld_through_a_rename_and_a_reset(make_work
     wait_for("the gap", lambda: "has replaced a table" in str(worker.task(name)), TIMEOUT)
     assert reconfigure({}) == 200
     assert ids(cluster, f"{name}part", 1) == [1]
+    assert reconfigure({"table.exclude.list": ".*(secret|dropped|part)"}) == 200
+    origin.sql("CREATE TABLE shown_1 PARTITION OF shown DEFAULT; INSERT INTO shown VALUES (7)")
+    assert ids(cluster, f"{name}shown", 5)[-1] == 7
 
 
 @pytest.mark.long

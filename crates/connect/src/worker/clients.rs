@@ -58,15 +58,11 @@ pub(super) struct Clients {
 pub(super) struct Compaction {
     /// A reader that is less far behind misses no delete.
     pub(super) keeps_changes_ms: i64,
-    /// Every record stays for this long.
-    pub(super) lag_ms: i64,
 }
 
 impl Compaction {
-    /// How long a topic keeps its records by default.
-    const WEEK_MS: i64 = 7 * 24 * 3_600_000;
-
-    pub(super) const OF_CAPTURE: Self = Self { keeps_changes_ms: Self::WEEK_MS, lag_ms: Self::WEEK_MS };
+    /// Seven days, which is how long a topic keeps its records by default.
+    pub(super) const OF_CAPTURE: Self = Self { keeps_changes_ms: 7 * 24 * 3_600_000 };
 
     const LAGS: [&str; 2] = ["min.compaction.lag.ms", "delete.retention.ms"];
 
@@ -82,8 +78,7 @@ impl Compaction {
             return Ok(None);
         }
         let [lag_ms, retention_ms] = Self::LAGS.map(|name| anyhow::Ok(value(name)?.parse::<i64>()?));
-        let lag_ms = lag_ms?;
-        Ok(Some(Self { keeps_changes_ms: lag_ms.max(retention_ms?), lag_ms }))
+        Ok(Some(Self { keeps_changes_ms: lag_ms?.max(retention_ms?) }))
     }
 
     pub(super) fn configs(self) -> Properties {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::ensure;
+use bytes::Bytes;
 use tokio::time::{Instant, timeout};
 use vltava_client::{ProduceError, ProducerRecord};
 use vltava_connect_api::change_event::{Envelope, Operation};
@@ -16,7 +17,7 @@ use vltava_connect_api::{
     InvalidRecord, Offsets, Position, Positions, Record, Rejection, SourceBatch, Value, text_fields,
 };
 use vltava_connect_converters::RegistryFailure;
-use vltava_host::clock;
+use vltava_host::{clock, random};
 use vltava_types::ErrorCode;
 
 use super::accepted::{self, Accepted};
@@ -227,7 +228,7 @@ impl SourceTask<'_> {
                 last_topic = Some(record.topic);
             }
             if encoded.key.is_none() && self.needs_spelled_null(&encoded).await {
-                encoded.key = self.stages.key_converter.spelled_null();
+                encoded.key = self.stages.key_converter.spelled_null().map(|null| with_unique_padding(&null));
             }
             if let Some(marker) = Marker::of(&encoded.headers) {
                 if is_diverted && marker.start.is_some() {
@@ -313,16 +314,15 @@ impl SourceTask<'_> {
         Ok(Some(Encoded { record: encoded, contents, is_diverted, is_truncation_event }))
     }
 
-    /// A captured table can lose its key after its topic was created compacted. That must not stop all tables. Compaction
-    /// then keeps its records for as long as the default retention would.
+    /// A captured table can lose its key after its topic was created compacted. That must not stop all tables.
     async fn needs_spelled_null(&mut self, record: &ProducerRecord) -> bool {
         if !text_fields::is_captured(&record.headers) {
             return false;
         }
         if !self.spells_nulls.contains_key(&record.topic) {
             let compaction = Compaction::of(self.context.clients.producers_admin(), &record.topic).await;
-            let is_of_capture = matches!(compaction, Ok(Some(it)) if it.lag_ms >= Compaction::OF_CAPTURE.lag_ms);
-            self.spells_nulls.insert(record.topic.clone(), is_of_capture);
+            let is_compacted = matches!(compaction, Ok(Some(_)));
+            self.spells_nulls.insert(record.topic.clone(), is_compacted);
         }
         self.spells_nulls[&record.topic]
     }
@@ -440,6 +440,13 @@ impl SourceTask<'_> {
         self.refusals.on_commit();
         Ok(())
     }
+}
+
+/// JSON ignores the white space, and compaction then lets no record replace another.
+fn with_unique_padding(json: &[u8]) -> Bytes {
+    let bits = random::u64();
+    let padding = (0..u64::BITS).step_by(2).map(|shift| b" \t\n\r"[(bits >> shift) as usize % 4]);
+    json.iter().copied().chain(padding).collect()
 }
 
 /// Whether the transforms have left all of a row's key in the record's.

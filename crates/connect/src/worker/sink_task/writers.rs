@@ -17,7 +17,7 @@ pub(super) type Positions = BTreeMap<TopicPartition, Offset>;
 /// The connector and the table that have written a record, as far as it tells.
 pub(super) struct Writer {
     connector: Option<bytes::Bytes>,
-    table: Option<[Value; 3]>,
+    table: Option<[Value; 4]>,
 }
 
 impl SinkTask<'_> {
@@ -107,7 +107,7 @@ impl Writer {
     pub(super) fn of(record: &Record) -> Self {
         let header = record.headers.iter().find(|header| header.key == SERVER_NAME.as_bytes());
         let names =
-            |it: Envelope<'_>| ["name", "schema", "table"].map(|name| it.source(name).cloned().unwrap_or_default());
+            |it: Envelope<'_>| ["name", "db", "schema", "table"].map(|name| it.source(name).cloned().unwrap_or_default());
         Self {
             connector: header.and_then(|header| header.value.clone()),
             table: Envelope::of(&record.value).map(names),

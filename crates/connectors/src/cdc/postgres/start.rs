@@ -37,8 +37,8 @@ use crate::cdc::records::options::Options;
 use crate::cdc::withholding::Kept;
 use crate::postgres::connection::predecessor;
 
-const MISSED_DELETES: &str =
-    "a new snapshot follows earlier records, so targets may keep rows that were deleted in between";
+const MISSED_DELETES: &str = "a new snapshot follows earlier records, so targets may keep rows that were deleted in \
+    between; for a table that is not read again, such as one without a key, the target must have been emptied";
 
 const MIN_SERVER_VERSION: u32 = 120_000;
 
@@ -100,7 +100,9 @@ impl Request {
             };
             withholding::start(opening.sql, &options, stored.as_ref(), kept, plan.offset.history.as_ref()).await?;
             plan.offset.signals.extend(signals);
-            let has_missed_deletes = !is_new && !plan.continues && plan.offset.cursor.is_some();
+            // Behind a router, a topic's records may be those of another connector.
+            let has_run = stored.is_some() || (!is_new && !policy.merges_topics);
+            let has_missed_deletes = has_run && !plan.continues && plan.offset.cursor.is_some();
             if has_missed_deletes && policy.removes_rows.unwrap_or(began_empty) {
                 plan.offset.doubt = Some(MISSED_DELETES.to_owned());
             }

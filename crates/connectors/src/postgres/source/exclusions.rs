@@ -76,8 +76,9 @@ impl Exclusions {
         Ok(Self { rules, memory: Memory::default(), has_unknown_past: false })
     }
 
-    pub(crate) const fn is_empty(&self) -> bool {
-        self.rules.is_empty()
+    /// Whether there is no rule, and no table that a removed rule must release.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.rules.is_empty() && self.memory.tables.is_empty()
     }
 
     pub(crate) fn resume(&mut self, offsets: &Offsets) -> anyhow::Result<()> {
@@ -128,7 +129,7 @@ impl Exclusions {
 
     /// As of the last observation.
     pub(crate) fn contains(&self, oid: u32) -> bool {
-        !self.is_empty() && self.memory.tables.contains_key(&oid)
+        self.memory.tables.contains_key(&oid)
     }
 
     fn matched_rules(&self, catalog: &[Listed]) -> anyhow::Result<BTreeSet<String>> {
@@ -146,14 +147,15 @@ impl Exclusions {
     }
 
     fn excluded(&self, cluster: i64, catalog: &[Listed]) -> BTreeMap<u32, Known> {
-        let by_name: BTreeMap<_, _> = self.memory.tables.values().map(|known| (&known.last_name, known)).collect();
+        let by_name: BTreeMap<_, _> = self.memory.tables.values().map(|it| ((&it.last_name.schema, &it.last_name.table), it)).collect();
         let by_oid: BTreeMap<_, _> = catalog.iter().map(|table| (table.oid, table)).collect();
         let mut excluded = BTreeMap::new();
         for table in catalog {
             let mut names = BTreeSet::new();
             for Listed { oid, name, .. } in std::iter::successors(Some(table), |it| by_oid.get(&it.parent?).copied()) {
                 let itself = self.memory.tables.get(oid).filter(|_| cluster == self.memory.cluster);
-                let earlier = itself.into_iter().chain(by_name.get(name).copied()).flat_map(|known| &known.names);
+                let namesake = by_name.get(&(&name.schema, &name.table)).copied();
+                let earlier = itself.into_iter().chain(namesake).flat_map(|known| &known.names);
                 names.extend(earlier.chain([name]).filter(|name| self.matches(name)).cloned());
             }
             if !names.is_empty() {
