@@ -7,8 +7,7 @@ use vltava_connect_api::format::Format;
 use vltava_connect_api::{Config, ConfigError};
 use vltava_pattern::Pattern;
 
-use super::table::Table;
-use super::tables;
+use super::table::{self, Table};
 use crate::postgres::values::calendar::Moment;
 use crate::postgres::values::names::{Case, quote};
 
@@ -73,7 +72,7 @@ impl Mode {
             uses_timestamp.then(|| Choice::new(config, TIMESTAMP, "timestamp.columns.mapping")).transpose()?;
         let incrementing =
             uses_incrementing.then(|| Choice::new(config, INCREMENTING, "incrementing.column.mapping")).transpose()?;
-        let is_query = tables::query(config).is_some();
+        let is_query = table::query(config).is_some();
         if timestamp.as_ref().is_some_and(|choice| is_query || choice.mappings.is_empty()) {
             config.text(TIMESTAMP)?;
         }

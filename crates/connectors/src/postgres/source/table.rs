@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use vltava_connect_api::Config;
 use vltava_pattern::Pattern;
 
 use crate::postgres::values::names::quote;
@@ -60,4 +61,9 @@ impl Name {
         let Self { database, schema, table } = self;
         [format!("{schema}.{table}"), format!("{database}.{schema}.{table}")]
     }
+}
+
+/// The query that replaces the tables, if there is one.
+pub(crate) fn query(config: &Config) -> Option<&str> {
+    config.get("query").or_else(|| config.get("query.masked"))
 }

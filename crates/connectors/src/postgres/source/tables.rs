@@ -11,7 +11,7 @@ use vltava_pattern::Pattern;
 
 use super::exclusions::{Exclusions, Listed};
 use super::storage;
-use super::table::{Name, Table};
+use super::table::{Name, Table, query};
 use crate::postgres::connection::untyped;
 use crate::postgres::values::names::SINK_TABLES;
 
@@ -137,9 +137,4 @@ impl Selection {
         let is_included = self.included.is_empty() || self.included.iter().any(|pattern| name.matches(pattern));
         is_included && !is_partition && !SINK_TABLES.contains(&name.table.as_str())
     }
-}
-
-/// The query that replaces the tables, if there is one.
-pub(crate) fn query(config: &Config) -> Option<&str> {
-    config.get("query").or_else(|| config.get("query.masked"))
 }
