@@ -106,8 +106,9 @@ impl SinkTask<'_> {
 impl Writer {
     pub(super) fn of(record: &Record) -> Self {
         let header = record.headers.iter().find(|header| header.key == SERVER_NAME.as_bytes());
-        let names =
-            |it: Envelope<'_>| ["name", "db", "schema", "table"].map(|name| it.source(name).cloned().unwrap_or_default());
+        let names = |it: Envelope<'_>| {
+            ["name", "db", "schema", "table"].map(|name| it.source(name).cloned().unwrap_or_default())
+        };
         Self {
             connector: header.and_then(|header| header.value.clone()),
             table: Envelope::of(&record.value).map(names),

@@ -147,7 +147,8 @@ impl Exclusions {
     }
 
     fn excluded(&self, cluster: i64, catalog: &[Listed]) -> BTreeMap<u32, Known> {
-        let by_name: BTreeMap<_, _> = self.memory.tables.values().map(|it| ((&it.last_name.schema, &it.last_name.table), it)).collect();
+        let by_name: BTreeMap<_, _> =
+            self.memory.tables.values().map(|it| ((&it.last_name.schema, &it.last_name.table), it)).collect();
         let by_oid: BTreeMap<_, _> = catalog.iter().map(|table| (table.oid, table)).collect();
         let mut excluded = BTreeMap::new();
         for table in catalog {
