@@ -238,9 +238,11 @@ def test_a_table_that_loses_its_key_does_not_stop_the_capture(make_worker, clust
     wait_for_offset(worker, name)
     source.sql("ALTER TABLE t DROP CONSTRAINT t_pkey; INSERT INTO t VALUES (10); DELETE FROM t WHERE id < 9")
     expect_rows(copy, IDS, "9,10")
-    keys = [record.key() for record in consume(cluster, f"{name}.public.t", 12)]
-    assert len(set(keys)) == 12 and json.loads(keys[-1])["payload"] is None
+    keys = [record.key() for record in consume(cluster, f"{name}.public.t", 26)]
+    assert len(set(keys)) == 26 and json.loads(keys[-1])["payload"] is None
     source.sql("TRUNCATE t; INSERT INTO t VALUES (11)")
+    expect_failure(worker, settings["name"], "may be a history", "truncate.enabled=true")
+    reconfigure(worker, settings | {"truncate.enabled": "true"})
     expect_rows(copy, IDS, "11")
 
 

@@ -231,7 +231,7 @@ def test_mistakes_are_named_and_change_nothing(start, files):
     assert "deletes its oldest records" in restore(second, "--dry-run", "--config", "retention.ms=60000")[1]
     refusal = restore(second, "--config", "retention.ms=60000", code=1)[1]
     assert "deletes its oldest records" in refusal and "--allow-destructive" in refusal
-    assert "lower than at the source" in restore(second, "--config", "retention.bytes=1", code=1)[1]
+    assert "lower than at the source" in restore(second, "--config", "retention.bytes=2000000", code=1)[1]
     assert not second.topic(topic.name)
     restore(second, "--config", "retention.ms=60000", "--allow-destructive")
     vltava(second, "topics", "delete", topic.name)
