@@ -163,7 +163,9 @@ def test_the_target_equals_the_source(make_worker, cluster, database, exactly_on
     if exactly_once == "enabled":
         versions = {}
         for change in read(cluster, "copy")["public.t"]:
-            if event := change.value and change.value["payload"]:
+            event = change.value and change.value["payload"]
+            # A crash of the database can cause a reread, whose rows are no changes.
+            if event and event["source"]["snapshot"] != "incremental":
                 old = versions.pop(change.key["payload"]["id"], None)
                 assert (old is None) == (event["op"] in "rc"), event
                 assert event["op"] != "u" or event["after"]["version"] == old + 1, event
