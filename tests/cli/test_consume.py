@@ -59,7 +59,8 @@ def write(producer, topic, numbers, key=str):
 
 @pytest.fixture(scope="module")
 def readers(tmp_path_factory):
-    settings = {"log_cleaner_backoff_ms": "100", "log_message_timestamp_after_max_ms": str(START)}
+    settings = {"log_cleaner_backoff_ms": "100", "log_message_timestamp_after_max_ms": str(START),
+                "group_share_min_record_lock_duration_ms": "1000"}
     with running(Cluster(tmp_path_factory.mktemp("consume"), 1, **settings, **SHORT_REBALANCE_DELAY)) as cluster:
         readers = Readers(cluster.bootstrap)
         readers.shell.run("topics create plain transactional odd growing trimmed --partitions 2")
@@ -137,21 +138,43 @@ def test_a_reader_without_an_end_says_that_it_waits_for_a_transaction(readers, o
         assert reader.stderr.readline().startswith("note: an open transaction hides the newest records of ")
 
 
-def test_a_new_queue_gets_committed_records_unless_it_has_a_level(readers):
-    readers.shell.run("configs set group chosen share.isolation.level=read_uncommitted")
-    for queue, level in (("new", "read_committed"), ("chosen", "read_uncommitted")):
-        readers.shell.run(f"consume transactional --queue {queue} --max 0")
-        rows = readers.shell.rows(f"configs describe group {queue} --filter config=share.isolation.level")
-        assert [row["value"] for row in rows] == [level]
+def queue(readers, name, topic, configs):
+    """A queue as an application makes it, with Kafka's default level unless `configs` choose one."""
+    readers.shell.run(f"configs set group {name} share.auto.offset.reset=earliest {configs}")
+    return f"{topic} --queue {name}"
 
 
-def test_a_queue_with_the_default_level_is_refused_on_a_transactional_topic(readers):
-    readers.shell.run("queues create existing --topic transactional --topic plain")
-    readers.shell.run("configs unset group existing share.isolation.level")
-    readers.shell.run("consume plain --queue existing --max 0")
-    error = readers.shell.run("consume transactional --queue existing --max 0", code=1).stderr
-    readers.shell.run(error.split("`")[1].removeprefix("vltava "))
-    readers.shell.run("consume transactional --queue existing --max 0")
+def test_a_queue_shows_aborted_records_only_if_its_level_was_chosen(readers):
+    readers.shell.run("topics create ended --partitions 2")
+    producer = readers.producer(**{"transactional.id": "ended"})
+    producer.init_transactions(DEADLINE)
+    for first, end in ((0, producer.abort_transaction), (1500, producer.commit_transaction)) * 2:
+        producer.begin_transaction()
+        write(producer, "ended", range(first, first + 1500))
+        end(DEADLINE)
+    for level, configs in (("read_committed", ""), ("read_uncommitted", "share.isolation.level=read_uncommitted")):
+        expected = readers.kcat_places("ended", level)
+        line = f"{queue(readers, level, 'ended', configs)} --max {sum(map(len, expected))}"
+        assert places(readers.ours(line, "--format", PLACES)) == expected
+
+
+def test_a_queue_keeps_the_records_of_an_open_transaction_until_it_ends(readers):
+    readers.shell.run("topics create open --partitions 2")
+    line = queue(readers, "open", "open", "share.record.lock.duration.ms=2000")
+    producer = readers.producer(**{"transactional.id": "open"})
+    producer.init_transactions(DEADLINE)
+    with readers.shell.background(f"consume {line} --values --max 3") as reader:
+        producer.begin_transaction()
+        write(producer, "open", [0])
+        assert reader.stderr.readline().startswith("note: an open transaction hides the newest records of open-0;")
+        write(readers.producer(), "open", [1])
+        assert reader.stdout.readline() == "value 1\n"
+        producer.commit_transaction(DEADLINE)
+        for number, end in ((2, producer.abort_transaction), (4, producer.commit_transaction)):
+            producer.begin_transaction()
+            write(producer, "open", [number])
+            end(DEADLINE)
+        assert reader.stdout.read() == "value 0\nvalue 4\n"
 
 
 def test_formats_and_values_are_kcats_bytes(readers):

@@ -6,21 +6,18 @@ mod settings;
 use std::collections::BTreeMap;
 
 use anyhow::{bail, ensure};
-use vltava_client::admin::{Partition, ShareOffsets, ShareProblem};
+use vltava_client::admin::{ShareOffsets, ShareProblem};
 use vltava_client::{Admin, AdminError, ApiError};
 use vltava_protocol::messages::ShareGroupDescribeRequest;
 use vltava_types::ErrorCode;
 
 use crate::failures::{cannot, some_of};
-use crate::groups::Group;
-use crate::health::shell_words;
 use crate::place::Place;
 use crate::probe::Probe;
 use crate::progress::OffsetKind;
 use crate::reset::{self, Target};
 use crate::{Notices, lookup};
-use settings::ISOLATION_LEVEL;
-pub use settings::{Settings, settings};
+pub use settings::{Settings, has_isolation_level, settings};
 
 pub(crate) const SHARE_GROUP_DESCRIBE_VERSION: i16 = 1;
 
@@ -71,41 +68,6 @@ pub async fn create(
     settings.warn_of_inherited(admin, name, notices).await?;
     settings.apply(admin, name, topics, notices).await?;
     reset::apply(admin, name, OffsetKind::Share, &reset::new_offsets(&plan)).await
-}
-
-/// For a member that is about to join. If that makes a new queue, the queue gets the isolation level that [`create`] gives.
-/// An existing queue keeps its level, which all of its members share. Returns whether the queue is new.
-pub async fn prepare_to_join(admin: &mut Admin, name: &str) -> anyhow::Result<bool> {
-    match Group::describe(admin, name).await {
-        Err(AdminError::Api(ApiError { code: ErrorCode::GroupIdNotFound, .. }))
-            if check_support(admin).await.is_ok() =>
-        {
-            settings::default_to_committed(admin, name).await?;
-            Ok(true)
-        }
-        // Joining reports a failure.
-        _ => Ok(false),
-    }
-}
-
-/// Fails if the queue would deliver aborted records of these partitions although nobody has chosen that. A user who may not
-/// read the queue's configs is not stopped.
-pub async fn check_isolation(admin: &mut Admin, name: &str, partitions: &[Partition]) -> anyhow::Result<()> {
-    if check_support(admin).await.is_err() || settings::has_isolation_level(admin, name).await.unwrap_or(true) {
-        return Ok(());
-    }
-    for ((topic, _), producers) in admin.describe_producers(partitions).await.unwrap_or_default() {
-        // A producer has a coordinator epoch from its first marker on.
-        let mut producers = producers.into_iter().flatten();
-        ensure!(
-            !producers.any(|it| it.coordinator_epoch >= 0 || it.current_txn_start_offset >= 0),
-            "{topic} is written in transactions, and the queue {name} also delivers aborted records; to change that for all \
-             its members, run `vltava configs set group {} {ISOLATION_LEVEL}=read_committed`, or set read_uncommitted to \
-             accept them",
-            shell_words(&[name])
-        );
-    }
-    Ok(())
 }
 
 /// A broker without queues would call the requests for their configs malformed. Later requests report other failures.

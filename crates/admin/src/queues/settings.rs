@@ -124,15 +124,8 @@ impl Settings {
     }
 }
 
-/// Sets `read_committed`, unless the group has a level of its own.
-pub(super) async fn default_to_committed(admin: &mut Admin, queue: &str) -> anyhow::Result<()> {
-    if has_isolation_level(admin, queue).await? {
-        return Ok(());
-    }
-    alter(admin, ConfigResourceType::Group, queue, [(ISOLATION_LEVEL, Some("read_committed".to_owned()))].into()).await
-}
-
-pub(super) async fn has_isolation_level(admin: &mut Admin, queue: &str) -> anyhow::Result<bool> {
+/// Whether the group has a level of its own, and not the broker's default.
+pub async fn has_isolation_level(admin: &mut Admin, queue: &str) -> anyhow::Result<bool> {
     let entries = entries(admin, ConfigResourceType::Group, queue).await?;
     Ok(entries.iter().any(|it| it.name.as_str() == ISOLATION_LEVEL && it.config_source == ConfigSource::Group.code()))
 }

@@ -12,6 +12,7 @@ mod queue;
 mod range;
 mod schemas;
 mod template;
+mod undecided;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
