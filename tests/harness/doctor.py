@@ -53,4 +53,4 @@ def _wait(cluster: Cluster, what: str, is_expected: Callable[[list[str]], bool])
     try:
         wait_for(f"the doctor to {what}", attempt, timeout=90, interval=0.2)
     except AssertionError as error:
-        raise AssertionError("\n".join([f"{error}; it last found:", *found])) from None
+        raise AssertionError(f"the doctor last found {found}; {error}") from None
