@@ -24,7 +24,7 @@ class Change(NamedTuple):
     @property
     def cut(self) -> int | None:
         """Where a reread began, if this is the marker at its end."""
-        kind, *_, start = dict(self.headers).get("__vltava.marker", b";").decode().split(";")
+        kind, *_, start, _ = dict(self.headers).get("__vltava.marker", b";;").decode().split(";")
         return int(start.partition(",")[0] or 0) if kind == "reread" else None
 
 

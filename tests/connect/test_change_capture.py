@@ -121,7 +121,7 @@ def test_a_lost_slot_is_not_replaced_silently(worker, cluster, source, name):
         stop(worker, source, name)
     reconfigure(worker, source, name, {"snapshot.mode": "when_needed"})
     switch(worker, name, "resume")
-    wait_for("a snapshot and reread", lambda: events(cluster, name)[2:] == [("r", 1), ("r", 2), ("r", 3)] * 2, TIMEOUT)
+    wait_for("a snapshot", lambda: events(cluster, name)[2:] == [("r", 1), ("r", 2), ("r", 3)], TIMEOUT)
 
 
 @pytest.mark.long

@@ -1,10 +1,12 @@
 """Excluded, masked and not included tables and columns stay out of the topics."""
 
+import subprocess
+
 import pytest
 from changes import capture, catch_up, expect_failure, expect_warnings, read, reconfigure, set_offset, stop, switch
 
 from harness.connect import TIMEOUT
-from harness.processes import wait_for
+from harness.processes import binary, wait_for
 
 SECRET = "078-05-1120"
 #: The default fills each row, and would also be in the schema.
@@ -116,6 +118,21 @@ def test_a_new_beginning_releases_no_renamed_column(worker, cluster, database, c
             assert worker.call("DELETE", f"/connectors/{name}/offsets")[0] == 200
     switch(worker, name, "resume")
     wait_for("the snapshot", lambda: notes(cluster, name) == {1: "shown", 2: "shown"}, TIMEOUT)
+
+
+@pytest.mark.long
+def test_no_offset_has_a_withheld_primary_key(make_worker, cluster, source, name):
+    source.sql(f"""CREATE TABLE t (id int UNIQUE, ssn text PRIMARY KEY); ALTER TABLE t REPLICA IDENTITY FULL;
+        INSERT INTO t SELECT g, '{SECRET}' || g FROM generate_series(1, 1100) g""")
+    topic = f"{name}-offsets"
+    worker = make_worker({"exactly.once.source.support": "enabled", "offset.storage.topic": topic})
+    worker.start(capture(source, name, EXCLUDED | {"message.key.columns": "public.t:id"}))
+    catch_up(worker, source, name)
+    subprocess.run([binary(), "connect", "snapshot", name, "public.t", "--url", worker.url], check=True)
+    wait_for("the reread", lambda: len(read(cluster, name)["public.t"]) >= 2200, TIMEOUT)
+    catch_up(worker, source, name)
+    offsets = subprocess.check_output(["kcat", "-Cqe", "-b", cluster.bootstrap, "-t", topic], text=True)
+    assert "vltava_backfills" in offsets and SECRET not in offsets
 
 
 @pytest.mark.long

@@ -259,18 +259,71 @@ def test_a_second_database_takes_no_rows_from_a_topic_of_the_first(make_worker, 
     expect_rows(copy, IDS, "1,2,3,4,5,6,7,8,9,100,101")
 
 
-def test_a_new_snapshot_removes_the_rows_that_were_deleted_before_it(make_worker, source, copy, name):
+def test_a_capture_that_finds_the_records_of_another_removes_no_rows(make_worker, source, copy, name):
     source.sql(TABLE)
     worker = make_worker().start(capture(source, name), default_sink(copy, f"{name}.public.t", f"{name}_sink"))
     wait_for_offset(worker, name)
     stop(worker, source, name)
+    source.sql("DELETE FROM t WHERE id > 3")
+    worker.create(capture(source, second := f"{name}_2", {"topic.prefix": name}))
+    wait_for_offset(worker, second)
+    source.sql("INSERT INTO t VALUES (10)")
+    expect_rows(copy, IDS, "1,2,3,4,5,6,7,8,9,10")
+    assert "records of another connector" in worker.task(second)["last_gap"]["message"]
+    subprocess.run([binary(), "connect", "snapshot", second, "public.t", "--url", worker.url], check=True)
+    expect_rows(copy, IDS, "1,2,3,10")
+    wait_for("the end of the gap", lambda: worker.task(second)["gaps"] == 0, TIMEOUT)
+
+
+@pytest.mark.long(except_ids=["plain"])
+@pytest.mark.parametrize("case", ["plain", "router", "exactly_once"])
+def test_a_new_snapshot_removes_the_rows_that_were_deleted_before_it(make_worker, cluster, database, case):
+    name = f"new_snapshot_{case}"
+    source, copy = database.create(name), database.create(f"{name}_copy")
+    source.sql(TABLE)
+    topic, settings = f"{name}.public.t", {}
+    if case == "router":
+        topic, settings = f"{name}.t", router(f"{name}.t")
+    else:
+        source.sql("CREATE TABLE keyless AS TABLE t; ALTER TABLE keyless REPLICA IDENTITY FULL")
+    worker = make_worker({"exactly.once.source.support": "enabled"} if case == "exactly_once" else {})
+    worker.start(capture(source, name, settings), default_sink(copy, topic, f"{name}_sink"))
+    wait_for_offset(worker, name)
+    expect_rows(copy, "SELECT count(*) FROM t", "9")
+    stop(worker, source, name)
     source.sql(f"SELECT pg_drop_replication_slot('{name}'); DELETE FROM t WHERE id > 3")
     assert worker.call("DELETE", f"/connectors/{name}/offsets")[0] == 200
+    assert worker.call("GET", f"/connectors/{name}/offsets") == (200, {"offsets": []})
     switch(worker, name, "resume")
     expect_rows(copy, IDS, "1,2,3")
+    values = [json.loads(record.value())["payload"] for record in consume(cluster, topic, 13)]
+    assert "".join(value["op"] for value in values) == "r" * 12 + "d"
     source.sql("TRUNCATE t; INSERT INTO t VALUES (4)")
     expect_rows(copy, IDS, "4")
     assert worker.task(name)["gaps"] == 0
+
+
+@pytest.mark.long(except_ids=["idle"])
+@pytest.mark.parametrize("case", ["idle", "written"])
+def test_a_deleted_topic_is_filled_again(make_worker, cluster, database, case):
+    name = f"deleted_topic_{case}"
+    source, copy = database.create(name), database.create(f"{name}_copy")
+    source.sql(TABLE)
+    worker = make_worker().start(capture(source, name))
+    wait_for_offset(worker, name)
+    survey(worker, name)
+    source.sql("UPDATE t SET n = 0")
+    catch_up(worker, source, name)
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+    admin.delete_topics([topic := f"{name}.public.t"])[topic].result(TIMEOUT)
+    if case == "written":
+        source.sql("INSERT INTO t VALUES (10)")
+    worker.create(default_sink(copy, topic, f"{name}_sink"))
+    expect_equal(worker, source, copy, f"{name}_sink")
+    assert [worker.task(each)["gaps"] for each in (name, f"{name}_sink")] == [0, 0]
+    if case == "idle":
+        (described,) = admin.describe_configs([ConfigResource("topic", topic)]).values()
+        assert described.result(TIMEOUT)["cleanup.policy"].value == "compact"
 
 
 @pytest.mark.long
@@ -318,6 +371,10 @@ def test_a_reread_does_not_stop_a_shared_target(make_worker, cluster, source, co
         expect_rows(copy, "SELECT count(*) FROM t", str(12 + gaps))
         assert worker.task(shared)["gaps"] == gaps
         expire(cluster, topics[0], 15)
+    source.sql("VACUUM FULL t")
+    survey(worker, name)
+    wait_for("the warning", lambda: "has removed no rows" in str(worker.task(shared).get("warnings")), TIMEOUT)
+    assert worker.task(shared)["gaps"] == 1
 
 
 @pytest.mark.long

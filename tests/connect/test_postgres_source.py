@@ -170,6 +170,15 @@ def test_an_excluded_table_stays_withheld_through_a_rename_and_a_reset(make_work
     switch(worker, name, "resume")
     assert ids(cluster, f"{name}shown", 4) == [1, 2, 1, 2]
     expect_warnings(worker, name, '"renamed" stays withheld', '"part" stays withheld')
+    elsewhere = database.create(f"{name}_elsewhere")
+    elsewhere.sql("CREATE TABLE other (id int PRIMARY KEY); INSERT INTO other VALUES (1)")
+    rules = {"table.blacklist": "dropped", "table.exclude.list": ".*(secret|log)"}
+    assert reconfigure(rules | {"connection.url": elsewhere.url}) == 200
+    assert ids(cluster, f"{name}other", 1) == [1]
+    origin.sql("INSERT INTO shown VALUES (3)")
+    assert reconfigure(rules) == 200
+    assert ids(cluster, f"{name}shown", 5)[-1] == 3
+    expect_warnings(worker, name, '"renamed" stays withheld', '"part" stays withheld')
     assert not cluster.topic(f"{name}part")
     origin.sql("BEGIN; DROP TABLE shown CASCADE; ALTER TABLE renamed RENAME TO shown; COMMIT")
     wait_for("the gap", lambda: "has replaced a table" in str(worker.task(name)), TIMEOUT)
@@ -177,7 +186,7 @@ def test_an_excluded_table_stays_withheld_through_a_rename_and_a_reset(make_work
     assert ids(cluster, f"{name}part", 1) == [1]
     assert reconfigure({"table.exclude.list": ".*(secret|dropped|part)"}) == 200
     origin.sql("CREATE TABLE shown_1 PARTITION OF shown DEFAULT; INSERT INTO shown VALUES (7)")
-    assert ids(cluster, f"{name}shown", 5)[-1] == 7
+    assert ids(cluster, f"{name}shown", 6)[-1] == 7
 
 
 @pytest.mark.long

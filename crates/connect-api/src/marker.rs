@@ -30,6 +30,8 @@ pub struct Marker {
     pub is_traceable: bool,
     /// Whether other tables fill the topic too.
     pub is_shared: bool,
+    /// Whether routine maintenance explains the reread, so that no row may be gone at all.
+    pub is_routine: bool,
     /// A checksum of the table's name.
     pub table: u32,
 }
@@ -46,6 +48,9 @@ pub trait Destinations: Send + Sync {
     /// Where the transforms send the records for `topic`, if its name alone decides that.
     fn route(&self, topic: &str) -> Option<String>;
 
+    /// The topics' ids. Leaves out the topics that do not exist.
+    fn ids(&self, topics: Vec<String>) -> BoxFuture<'_, anyhow::Result<BTreeMap<String, String>>>;
+
     /// Leaves out the topics that do not exist.
     fn ends(&self, topics: Vec<String>) -> BoxFuture<'_, anyhow::Result<BTreeMap<String, Cut>>>;
 }
@@ -55,7 +60,9 @@ impl Marker {
     pub fn of(headers: &[RecordHeader]) -> Option<Self> {
         let header = headers.iter().find(|header| header.key == HEADER.as_bytes())?;
         let fields: Vec<_> = str::from_utf8(header.value.as_ref()?).ok()?.split(';').collect();
-        let [kind, table, is_traceable, is_shared, ends, topic_id, start, ..] = fields[..] else { return None };
+        let [kind, table, is_traceable, is_shared, ends, topic_id, start, is_routine, ..] = fields[..] else {
+            return None;
+        };
         let start = match kind {
             "truncation" => None,
             "reread" => Some(Cut { topic_id: topic_id.to_owned(), offsets: parse_offsets(start)? }),
@@ -66,6 +73,7 @@ impl Marker {
             ends: parse_offsets(ends)?,
             is_traceable: is_traceable.parse().ok()?,
             is_shared: is_shared.parse().ok()?,
+            is_routine: is_routine.parse().ok()?,
             table: table.parse().ok()?,
         })
     }
@@ -75,12 +83,13 @@ impl Marker {
         let kind = if self.start.is_some() { "reread" } else { "truncation" };
         let Cut { topic_id, offsets } = self.start.clone().unwrap_or_default();
         let text = format!(
-            "{kind};{};{};{};{};{topic_id};{}",
+            "{kind};{};{};{};{};{topic_id};{};{}",
             self.table,
             self.is_traceable,
             self.is_shared,
             join_offsets(&self.ends),
-            join_offsets(&offsets)
+            join_offsets(&offsets),
+            self.is_routine
         );
         headers.retain(|header| header.key != HEADER.as_bytes());
         headers.push(RecordHeader { key: HEADER.into(), value: Some(text.into()) });
@@ -90,9 +99,7 @@ impl Marker {
     /// So its key ends with bytes that no row's key has: white space in JSON, and an unknown field in Protobuf.
     #[must_use]
     pub fn pad(&self, key: &[u8]) -> Bytes {
-        let identity = self.table ^ u32::from(self.start.is_some());
-        let pair = |place: usize| [b' ', b" \t\n\r"[(identity >> (2 * place)) as usize % 4]];
-        key.iter().copied().chain((0..PADDING_BYTES / 2).flat_map(pair)).collect()
+        pad(key, self.table ^ u32::from(self.start.is_some()))
     }
 
     /// The key without the bytes that [`Marker::pad`] has added. A binary number has none.
@@ -100,6 +107,13 @@ impl Marker {
     pub fn unpad(key: &Bytes) -> Bytes {
         key.slice(..key.len().checked_sub(PADDING_BYTES).unwrap_or(key.len()))
     }
+}
+
+/// Appends white space that spells `identity`.
+#[must_use]
+pub fn pad(key: &[u8], identity: u32) -> Bytes {
+    let pair = |place: usize| [b' ', b" \t\n\r"[(identity >> (2 * place)) as usize % 4]];
+    key.iter().copied().chain((0..PADDING_BYTES / 2).flat_map(pair)).collect()
 }
 
 /// A partition that was added later has no record before the offsets.
@@ -123,8 +137,11 @@ mod tests {
     #[test]
     fn stored_markers_keep_their_form() {
         let start = Some(Cut { topic_id: "id".to_owned(), offsets: vec![1, 2] });
-        for (start, text) in [(start, "reread;7;true;false;3,4;id;1,2"), (None, "truncation;7;true;false;3,4;;")] {
-            let marker = Marker { start, ends: vec![3, 4], is_traceable: true, is_shared: false, table: 7 };
+        for (start, text) in
+            [(start, "reread;7;true;false;3,4;id;1,2;false"), (None, "truncation;7;true;false;3,4;;;false")]
+        {
+            let marker =
+                Marker { start, ends: vec![3, 4], is_traceable: true, is_shared: false, is_routine: false, table: 7 };
             let mut headers = Vec::new();
             marker.write(&mut headers);
             assert_eq!(headers[0].value, Some(text.into()));

@@ -133,7 +133,7 @@ impl Converter {
 
     /// Bytes that its readers take for null, if there are any.
     #[doc(hidden)]
-    pub const fn spelled_null(&self) -> Option<Bytes> {
+    pub const fn null_bytes(&self) -> Option<Bytes> {
         match &self.format {
             Format::Json(json) if json.has_envelope => Some(Bytes::from_static(br#"{"schema":null,"payload":null}"#)),
             Format::Json(_) => Some(Bytes::from_static(b"null")),

@@ -27,8 +27,11 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 pub(super) async fn read(worker: &Shared, definition: &Definition) -> Result<Offsets, WorkerError> {
     let Pipeline { end, clients, .. } = definition.build(worker)?;
     Ok(match end {
-        End::Source(_, options) => {
-            committed_offsets(worker, definition.name(), &clients, options.offset_topic.as_deref()).await?.0
+        End::Source(source, options) => {
+            let offsets =
+                committed_offsets(worker, definition.name(), &clients, options.offset_topic.as_deref()).await?.0;
+            // As in Kafka, a connector has no offsets after a reset.
+            if source.kept_at_reset(&offsets) == offsets { Offsets::default() } else { offsets }
         }
         End::Sink(..) => group_offsets(&clients).await?,
     })

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use anyhow::Context as _;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use vltava_client::{ProducerRecord, admin};
+use vltava_client::{Admin, ProducerRecord, admin};
 use vltava_connect_api::marker::{Cut, Destinations, Marker};
 use vltava_protocol::messages::WireId as _;
+use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
 use vltava_types::{ErrorCode, TopicId};
 
 use super::clients::{Clients, Compaction};
@@ -22,6 +23,14 @@ pub(super) struct SourceTopics {
 impl Destinations for SourceTopics {
     fn route(&self, topic: &str) -> Option<String> {
         self.routes.clone().destination(topic)
+    }
+
+    fn ids(&self, topics: Vec<String>) -> BoxFuture<'_, anyhow::Result<BTreeMap<String, String>>> {
+        async move {
+            let described = describe(&mut self.clients.producers_admin(), &topics).await?;
+            Ok(described.into_iter().map(|(name, topic)| (name, id_of(&topic))).collect())
+        }
+        .boxed()
     }
 
     fn ends(&self, topics: Vec<String>) -> BoxFuture<'_, anyhow::Result<BTreeMap<String, Cut>>> {
@@ -51,26 +60,36 @@ pub(super) async fn stamp(
 
 /// Leaves out the topics that do not exist.
 pub(super) async fn ends(clients: &Clients, topics: Vec<String>) -> anyhow::Result<BTreeMap<String, Cut>> {
-    let mut cuts = BTreeMap::new();
-    if topics.is_empty() {
-        return Ok(cuts);
-    }
     let mut admin = clients.producers_admin();
-    admin.reach(|_| ()).await?;
+    let mut cuts = BTreeMap::new();
     let mut wanted = BTreeMap::new();
-    for topic in admin.topics(Some(&topics)).await? {
-        // The source cannot have written to a topic that it may not describe.
-        let absent = [ErrorCode::UnknownTopicOrPartition, ErrorCode::TopicAuthorizationFailed];
-        if absent.iter().any(|code| code.code() == topic.error_code) {
-            continue;
-        }
-        let name = topic.name.map(|name| name.to_string()).unwrap_or_default();
+    for (name, topic) in describe(&mut admin, &topics).await? {
         wanted.extend(topic.partitions.iter().map(|it| ((name.clone(), it.partition_index), admin::LATEST)));
-        cuts.insert(name, Cut { topic_id: TopicId::from_wire(topic.topic_id).to_string(), offsets: Vec::new() });
+        cuts.insert(name, Cut { topic_id: id_of(&topic), offsets: Vec::new() });
+    }
+    if wanted.is_empty() {
+        return Ok(cuts);
     }
     for ((topic, partition), end) in admin.list_offsets(&wanted).await? {
         let end = end.with_context(|| format!("cannot find the end of {topic}-{partition}"))?;
         cuts.entry(topic).or_default().offsets.push(end);
     }
     Ok(cuts)
+}
+
+/// Leaves out the topics that do not exist.
+async fn describe(admin: &mut Admin, topics: &[String]) -> anyhow::Result<BTreeMap<String, MetadataResponseTopic>> {
+    if topics.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    admin.reach(|_| ()).await?;
+    let mut described = admin.topics(Some(topics)).await?;
+    // The source cannot have written to a topic that it may not describe.
+    let absent = [ErrorCode::UnknownTopicOrPartition, ErrorCode::TopicAuthorizationFailed];
+    described.retain(|topic| absent.iter().all(|code| code.code() != topic.error_code));
+    Ok(described.into_iter().filter_map(|topic| Some((topic.name.as_ref()?.to_string(), topic))).collect())
+}
+
+fn id_of(topic: &MetadataResponseTopic) -> String {
+    TopicId::from_wire(topic.topic_id).to_string()
 }

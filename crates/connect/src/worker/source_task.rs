@@ -12,7 +12,7 @@ use bytes::Bytes;
 use tokio::time::{Instant, timeout};
 use vltava_client::{ProduceError, ProducerRecord};
 use vltava_connect_api::change_event::{Envelope, Operation};
-use vltava_connect_api::marker::Marker;
+use vltava_connect_api::marker::{self, Marker};
 use vltava_connect_api::{
     InvalidRecord, Offsets, Position, Positions, Record, Rejection, SourceBatch, Value, text_fields,
 };
@@ -65,8 +65,8 @@ struct SourceTask<'a> {
     created_topics: BTreeSet<Arc<str>>,
     /// See [`SourceBatch::keyed_topics`].
     keyed_topics: BTreeSet<Arc<str>>,
-    /// See [`SourceTask::needs_spelled_null`].
-    spells_nulls: BTreeMap<String, bool>,
+    /// By topic, as far as [`SourceTask::needs_key`] has looked it up.
+    is_compacted: BTreeMap<String, bool>,
 }
 
 /// A record after the transforms and converters.
@@ -125,7 +125,7 @@ pub(super) async fn run(
         is_covered: true,
         created_topics: BTreeSet::new(),
         keyed_topics: BTreeSet::new(),
-        spells_nulls: BTreeMap::new(),
+        is_compacted: BTreeMap::new(),
     };
     let copied = task.copy(&mut *source).await;
     let outcome = copied.and(task.commit().await);
@@ -187,6 +187,11 @@ impl SourceTask<'_> {
             keyed_topics,
             ..
         } = batch;
+        // The source names a topic again after it was deleted.
+        for topic in &keyed_topics {
+            let destination = self.stages.transforms.routes().destination(topic);
+            self.created_topics.remove(destination.as_deref().unwrap_or(topic));
+        }
         self.keyed_topics.extend(keyed_topics);
         if withdraws_gaps {
             self.context.status.update(|report| (report.gaps, report.last_gap) = (0, None));
@@ -227,8 +232,8 @@ impl SourceTask<'_> {
                 }
                 last_topic = Some(record.topic);
             }
-            if encoded.key.is_none() && self.needs_spelled_null(&encoded).await {
-                encoded.key = self.stages.key_converter.spelled_null().map(|null| with_unique_padding(&null));
+            if encoded.key.is_none() && self.needs_key(&encoded).await {
+                encoded.key = self.stages.key_converter.null_bytes().map(|null| with_unique_padding(&null));
             }
             if let Some(marker) = Marker::of(&encoded.headers) {
                 if is_diverted && marker.start.is_some() {
@@ -315,16 +320,15 @@ impl SourceTask<'_> {
     }
 
     /// A captured table can lose its key after its topic was created compacted. That must not stop all tables.
-    async fn needs_spelled_null(&mut self, record: &ProducerRecord) -> bool {
+    async fn needs_key(&mut self, record: &ProducerRecord) -> bool {
         if !text_fields::is_captured(&record.headers) {
             return false;
         }
-        if !self.spells_nulls.contains_key(&record.topic) {
+        if !self.is_compacted.contains_key(&record.topic) {
             let compaction = Compaction::of(self.context.clients.producers_admin(), &record.topic).await;
-            let is_compacted = matches!(compaction, Ok(Some(_)));
-            self.spells_nulls.insert(record.topic.clone(), is_compacted);
+            self.is_compacted.insert(record.topic.clone(), matches!(compaction, Ok(Some(_))));
         }
-        self.spells_nulls[&record.topic]
+        self.is_compacted[&record.topic]
     }
 
     /// An invalid name fails the task even with `errors.tolerance=all`, which would otherwise skip all its records.
@@ -337,7 +341,7 @@ impl SourceTask<'_> {
         self.options.topic_creation.ensure(topic, contents, &self.context.clients).await?;
         if self.created_topics.len() >= MAX_CREATED_TOPICS {
             self.created_topics.clear();
-            self.spells_nulls.clear();
+            self.is_compacted.clear();
         }
         self.created_topics.insert(Arc::clone(topic));
         Ok(())
@@ -445,8 +449,7 @@ impl SourceTask<'_> {
 /// JSON ignores the white space, and compaction then lets no record replace another.
 fn with_unique_padding(json: &[u8]) -> Bytes {
     let bits = random::u64();
-    let padding = (0..u64::BITS).step_by(2).map(|shift| b" \t\n\r"[(bits >> shift) as usize % 4]);
-    json.iter().copied().chain(padding).collect()
+    marker::pad(&marker::pad(json, bits as u32), (bits >> u32::BITS) as u32)
 }
 
 /// Whether the transforms have left all of a row's key in the record's.

@@ -48,12 +48,12 @@ impl StaleRows {
     }
 
     /// The records whose rows are gone. A key with other columns than the present one could select present rows.
-    pub(super) fn places(&self) -> HashSet<Place> {
+    pub(super) fn places(&self) -> impl Iterator<Item = Place> {
         let is_stale = |it: &&Written| {
             self.deleted.get(&it.key) != Some(&it.place.0)
                 && (self.key_forms.is_empty() || self.key_forms.contains(&it.key_form))
         };
-        self.written.values().filter(is_stale).map(|written| written.place).collect()
+        self.written.values().filter(is_stale).map(|written| written.place)
     }
 }
 
@@ -74,7 +74,7 @@ mod tests {
                 _ => rows.on_change_after_cut(row, 0),
             }
         }
-        let mut offsets = Vec::from_iter(rows.places().into_iter().map(|(_, offset)| offset));
+        let mut offsets = Vec::from_iter(rows.places().map(|(_, offset)| offset));
         offsets.sort_unstable();
         offsets
     }

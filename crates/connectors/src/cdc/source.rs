@@ -25,7 +25,7 @@ use super::postgres::start::{self, Started};
 use super::records::events::Events;
 use super::records::options::Options;
 use super::settings::SETTINGS;
-use super::withholding::Kept;
+use super::withholding::Remembered;
 use super::withholding::rules::Rules;
 
 const REPLACES_NULLS: &str = "value.converter.replace.null.with.default";
@@ -52,7 +52,8 @@ struct Requests {
     signals: Vec<Signal>,
     clears_gaps: bool,
     /// For a connector whose own offset has no memory of withheld names.
-    kept: Option<Kept>,
+    remembered: Option<Remembered>,
+    was_reset: bool,
     partitions: Vec<Value>,
     /// Whether the connector's committed offset has the signals, so that the partitions can be deleted.
     is_taken: bool,
@@ -127,7 +128,7 @@ impl Source for ChangeSource {
 
     fn resume(&mut self, offsets: &Offsets) -> anyhow::Result<()> {
         let mut own = offsets.get(&partition(&self.prefix)).cloned();
-        self.requests = Requests { kept: Kept::newest(offsets), ..Requests::default() };
+        self.requests = Requests { remembered: Remembered::newest(offsets), ..Requests::default() };
         for (partition, request) in offsets.iter() {
             if partition.get(SIGNAL_FIELD).is_some() {
                 self.requests.signals.extend(stored::decode_request(request)?);
@@ -136,7 +137,9 @@ impl Source for ChangeSource {
                 let gaps = own.as_mut().and_then(|offset| offset.get_mut("vltava_gaps"));
                 gaps.filter(|gaps| **gaps == request["gaps"]).map(Value::take);
                 self.requests.clears_gaps = true;
-            } else if *partition != Kept::partition() {
+            } else if *partition == self.reset_partition() {
+                self.requests.was_reset = true;
+            } else if *partition != Remembered::partition() {
                 continue;
             }
             self.requests.partitions.push(partition.clone());
@@ -145,13 +148,17 @@ impl Source for ChangeSource {
         Ok(())
     }
 
-    /// Without the memory, the next snapshot would publish the withheld columns that were renamed.
+    /// Without the memory, the next snapshot would publish the withheld columns that were renamed. And only a
+    /// connector that knows the topics' records for its own may remove their rows.
     fn kept_at_reset(&self, offsets: &Offsets) -> Offsets {
-        let mut kept = Offsets::default();
+        let mut kept = offsets.only(self.reset_partition());
+        if offsets.get(&partition(&self.prefix)).is_some() {
+            kept.insert(self.reset_partition(), json!({"was_reset": true}));
+        }
         if Rules::new(&self.config).is_ok_and(|rules| !rules.is_empty())
-            && let Some(memory) = Kept::newest(offsets)
+            && let Some(memory) = Remembered::newest(offsets)
         {
-            kept.insert(Kept::partition(), json!(memory));
+            kept.insert(Remembered::partition(), json!(memory));
         }
         kept
     }
@@ -222,16 +229,22 @@ impl ChangeSource {
         let check = self.format_check.clone();
         let ((waits, wait), signals) = (watch::channel(None), self.requests.signals.clone());
         let destinations = self.destinations.clone().context("the source is not attached to a worker")?;
-        let kept = self.requests.kept.clone();
+        let (remembered, was_reset) = (self.requests.remembered.clone(), self.requests.was_reset);
         let outcome = async move {
             options.modes.format = start::choose_format(&database, &options, stored.as_ref(), check.as_ref()).await?;
             let options = Arc::new(options);
             let events = Events::new(Arc::clone(&options), header_converter)?;
             let mut batch = SourceBatch::default();
-            let request = start::Request { options, database, events, destinations, signals, kept, waits };
+            let request =
+                start::Request { options, database, events, destinations, signals, remembered, was_reset, waits };
             Ok((request.start(stored, &mut batch).await?, batch))
         };
         Ok(Starting { outcome: outcome.boxed(), wait, shown: None })
+    }
+
+    /// The source partition that a reset leaves, until the connector commits an offset.
+    fn reset_partition(&self) -> Value {
+        json!({"vltava_reset": self.prefix})
     }
 
     /// Commits an offset that records a loss. The next poll starts from it, and so fails or takes a new snapshot.

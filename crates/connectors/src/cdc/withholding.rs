@@ -22,7 +22,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::machine::position::Lsn;
 use super::machine::stored::{self, OffsetError};
 use super::records::definition::TableName;
-pub(crate) use facts::{CatalogTable, Kept, Past};
+pub(crate) use facts::{CatalogTable, Past, Remembered};
 use memory::Memory;
 use rules::Rules;
 use treatment::Treatment;
@@ -91,7 +91,7 @@ impl Withholding {
     /// `existing` are the tables of a survey at `position`. The stream never returns to a change before `committed`.
     pub(crate) fn forget_dropped(&self, existing: &BTreeMap<u32, String>, position: Lsn, committed: Lsn) {
         let mut state = self.state();
-        if state.memory.forget_dropped(existing, position, committed) {
+        if state.memory.forget_dropped(&self.rules, existing, position, committed) {
             state.encoded = None;
         }
     }

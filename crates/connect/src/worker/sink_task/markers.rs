@@ -71,6 +71,7 @@ impl SinkTask<'_> {
                 ends: vec![consumed.offset.0],
                 is_traceable: !self.has_enabled_truncations(),
                 is_shared: false,
+                is_routine: false,
                 table: 0,
             },
             None => return Err(cannot_tell(consumed, "it has no order with the topic's other partitions", false)),
@@ -176,7 +177,7 @@ impl SinkTask<'_> {
         if rows.is_disordered {
             self.deliver_again(topic, after).await?;
         }
-        if !rows.places().is_empty()
+        if rows.places().next().is_some()
             && let Some(routed) = self.routed(consumed).await?
         {
             let mut topics = self.assigned_topics();
@@ -184,7 +185,7 @@ impl SinkTask<'_> {
             let others = self.rows_of_others(consumed, marker, &routed, topics, positions).await?;
             others.into_iter().flatten().for_each(|id| rows.on_write_by_other_table(id));
         }
-        let stale = rows.places();
+        let stale: HashSet<_> = rows.places().collect();
         let mut scan = Scan::new(&self.context.clients, topic, if stale.is_empty() { Ranges::new() } else { before });
         while let Some(mut records) = scan.next().await? {
             records.retain(|record| stale.contains(&place(record)));
@@ -255,8 +256,12 @@ impl SinkTask<'_> {
                 return Err(cannot_tell(consumed, &cause, false));
             }
             // The surplus may well be older rows of the others, and no step of the user's could prove that.
-            let place = dead_letters::place(consumed);
-            self.context.on_gap(format!("{place}: a reread has removed no rows, because {cause}"));
+            let text = format!("a reread of topic {} has removed no rows, because {cause}", consumed.topic);
+            if marker.is_routine {
+                self.context.status.on_warning(text);
+            } else {
+                self.context.on_gap(text);
+            }
             return Ok(());
         }
         // Other programs may have written the surplus. Only for a truncation has the user chosen to empty the table.

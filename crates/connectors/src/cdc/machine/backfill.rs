@@ -46,8 +46,22 @@ pub(crate) struct Backfill {
 pub(crate) struct Erasure {
     /// Follows every record from before the backfill, and precedes its first chunk.
     pub(crate) start: Option<Cut>,
-    /// Whether rows are known to be gone, so that it is a gap if no marker follows.
-    pub(crate) is_required: bool,
+    pub(crate) cause: Cause,
+    /// Whether a snapshot has read the rows since `start`, so that only the marker is left.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) follows_snapshot: bool,
+}
+
+/// Why a table is read again, in ascending order of the harm if targets keep its other rows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Cause {
+    /// Routine maintenance leaves the same traces as a loss.
+    #[default]
+    Maintenance,
+    Request,
+    /// It is a gap if no marker follows.
+    Loss,
 }
 
 /// Runs the first backfill. None of this is stored: after a restart it begins again, and continues after the last row.
@@ -83,13 +97,18 @@ impl Backfill {
     pub(crate) const fn is_whole(&self) -> bool {
         self.filter.is_none() && self.partition.is_none()
     }
+
+    pub(crate) const fn follows_snapshot(&self) -> bool {
+        matches!(self.erasure, Some(Erasure { follows_snapshot: true, .. }))
+    }
 }
 
 impl Reader {
     /// What is due once the stream has come to `end`.
-    pub(crate) fn task(&self, end: Lsn, now_ms: i64) -> Option<Task> {
+    pub(crate) fn task(&self, backfill: &Backfill, end: Lsn, now_ms: i64) -> Option<Task> {
         match self.stage {
             _ if now_ms < self.retry_at_ms => None,
+            _ if backfill.follows_snapshot() => Some(Task::Finish),
             Stage::Requested | Stage::AwaitingWriters(_) => Some(Task::ListWriters),
             Stage::Reading { after } => (after <= end).then_some(Task::ReadChunk),
             Stage::Settling { until } => (until <= end).then_some(Task::Finish),

@@ -1,11 +1,11 @@
 //! The state machine of one run: which step is next, and what the database's answers mean for the offset.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use vltava_connect_api::marker::Cut;
 
-use super::backfill::{Backfill, Erasure, Task};
+use super::backfill::{Backfill, Cause, Erasure, Task};
 use super::cursor::{Bound, Cursor, Key};
 use super::ledger::{Ledger, Notice, PendingSurvey};
 use super::offset::{Offset, SENDING};
@@ -108,7 +108,7 @@ pub(crate) enum Step {
     /// Looks up the end of a table's topic: [`Machine::on_cut`].
     Cut(u32),
     /// Writes the marker that ends a table's backfill: [`Machine::on_erasure`].
-    Erasure(u32, Cut),
+    Erasure(u32, Cut, Cause),
     Idle,
 }
 
@@ -237,6 +237,18 @@ impl Machine {
         }
     }
 
+    /// See [`Ledger::on_earlier_records`]. It precedes the first step.
+    pub(crate) fn on_earlier_records(&mut self, ends: BTreeMap<u32, Cut>, are_own: bool) {
+        self.ledger.on_earlier_records(ends, are_own);
+    }
+
+    /// See [`Ledger::on_topics`]. It comes at the end of a batch, while no step is under way.
+    pub(crate) fn on_topics(&mut self, ids: &BTreeMap<u32, u32>) {
+        let revision = self.ledger.revision;
+        self.ledger.on_topics(ids);
+        self.reported.needs_commit |= self.ledger.revision != revision;
+    }
+
     /// `now_ms` counts from 1970, and never decreases.
     pub(crate) fn next(&mut self, now_ms: i64) -> Step {
         self.ledger.now_ms = now_ms;
@@ -268,9 +280,10 @@ impl Machine {
                 self.reported.needs_commit = true;
                 Step::Commit
             }
-            (Some(Task::Finish), Some(Backfill { table, erasure: Some(Erasure { start: Some(start), .. }), .. })) => {
-                Step::Erasure(*table, start.clone())
-            }
+            (
+                Some(Task::Finish),
+                Some(Backfill { table, erasure: Some(Erasure { start: Some(start), cause, .. }), .. }),
+            ) => Step::Erasure(*table, start.clone(), *cause),
             (Some(Task::ReadChunk), Some(backfill)) => Step::ReadChunk(backfill.clone(), self.ledger.reader.streamed()),
             (Some(Task::Finish), _) => {
                 self.ledger.end_backfill(None);
@@ -482,7 +495,12 @@ impl Machine {
 
     /// Whether a target may lack the large values of a row that moves to another key.
     pub(crate) fn is_backfilling(&self, table: u32) -> bool {
-        self.ledger.offset.backfills.queue.iter().any(|backfill| backfill.table == table)
+        self.ledger
+            .offset
+            .backfills
+            .queue
+            .iter()
+            .any(|backfill| backfill.table == table && !backfill.follows_snapshot())
     }
 
     /// Returns whether [`Machine::complete_transaction`] can follow at once.
@@ -626,7 +644,7 @@ impl Machine {
         if !is_active || !self.has_surveyed || !self.is_between_transactions() {
             return None;
         }
-        self.ledger.reader.task(progress.end, self.ledger.now_ms)
+        self.ledger.reader.task(&backfills.queue[0], progress.end, self.ledger.now_ms)
     }
 
     fn warn_of_wait(&mut self) {

@@ -5,7 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::backfill::{Backfill, Erasure, Reader};
+use vltava_connect_api::marker::Cut;
+
+use super::backfill::{Backfill, Cause, Erasure, Reader};
 use super::offset::{Offset, SharedTables};
 use super::position::Lsn;
 use super::sightings::{Sighting, Sightings};
@@ -15,6 +17,9 @@ use super::tables::{Damage, Difference, TableDifference, Tables};
 
 /// A message names at most this many tables.
 pub(crate) const MAX_NAMED_TABLES: usize = 20;
+
+/// The offset holds at most this many cuts. Further tables are read once more after their snapshot.
+const MAX_STORED_CUTS: usize = 1000;
 
 const SNAPSHOT_COMMAND: &str = "vltava connect snapshot";
 
@@ -116,6 +121,48 @@ impl Ledger {
         self.set_tables(tables);
     }
 
+    /// A new snapshot goes to topics that have records. `ends` has their ends by table. If this connector has written them,
+    /// markers follow the snapshot. The rows of another connector may be current, so they stay.
+    pub(crate) fn on_earlier_records(&mut self, mut ends: BTreeMap<u32, Cut>, are_own: bool) {
+        ends.retain(|table, _| self.may_erase(*table));
+        if are_own {
+            for (index, (table, end)) in ends.into_iter().enumerate() {
+                let start = (index < MAX_STORED_CUTS).then_some(end);
+                let erasure = Erasure { follows_snapshot: start.is_some(), start, cause: Cause::Loss };
+                self.offset.backfills.queue.push_back(Backfill {
+                    table,
+                    erasure: Some(erasure),
+                    ..Backfill::default()
+                });
+            }
+        } else if !ends.is_empty() {
+            let names = ends.into_keys().map(|table| self.name(table)).collect();
+            let gap = format!(
+                "the topic of {} has records of another connector, so targets may keep rows that were deleted since; if \
+                 this connector replaces that one, run {SNAPSHOT_COMMAND}; if both run, give each its own topic.prefix",
+                subject(&names)
+            );
+            self.report_gap(&gap, names, true);
+        }
+    }
+
+    /// `ids` has a checksum of the id of each table's topic, unless that does not exist.
+    pub(crate) fn on_topics(&mut self, ids: &BTreeMap<u32, u32>) {
+        let Some(mut tables) = self.offset.tables().cloned() else { return };
+        let mut deleted = Vec::new();
+        for (table, state) in &mut tables.by_id {
+            let earlier = std::mem::replace(&mut state.topic_id, ids.get(table).copied());
+            if earlier.is_some() && earlier != state.topic_id && self.may_erase(*table) {
+                deleted.push(*table);
+            }
+        }
+        self.set_tables(tables);
+        for table in deleted {
+            self.request_erasure(table, Cause::Loss);
+            self.notices.push(Notice::Progress(format!("table {} has lost its topic{BACKFILL}", self.name(table))));
+        }
+    }
+
     /// The stream has reached the survey's position. If the offset has a cursor, the survey is that snapshot's.
     pub(crate) fn apply(&mut self, pending: PendingSurvey) {
         let PendingSurvey { survey, newcomers, sightings, signals, truncated } = pending;
@@ -148,6 +195,9 @@ impl Ledger {
         let streamed: BTreeSet<_> = tables.streamed().map(|(id, _)| id).collect();
         self.set_tables(tables);
         self.cancel(|backfill| !streamed.contains(&backfill.table));
+        // Edited settings may leave rows out of the snapshot, which its marker would remove.
+        let restricted: BTreeSet<_> = self.restricted.keys().copied().collect();
+        self.cancel(|backfill| backfill.follows_snapshot() && restricted.contains(&backfill.table));
         let needs_rows = |id| streamed.contains(&id) && !is_read(id);
         let findings = self.with_successors(findings);
         self.settle(findings, needs_rows);
@@ -193,8 +243,9 @@ impl Ledger {
         }
         self.settle(others, |_| true);
         // An erasure's cut must not precede a truncation, which a target that replays from there would have to repeat.
-        let running = self.offset.backfills.queue.front().filter(|backfill| truncated.contains(&backfill.table));
-        if let Some(&Backfill { table, erasure: Some(Erasure { start: Some(_), .. }), .. }) = running {
+        let has_cut = |backfill: &&Backfill| backfill.erasure.as_ref().is_some_and(|erasure| erasure.start.is_some());
+        let cut = self.offset.backfills.queue.iter().filter(has_cut).map(|backfill| backfill.table);
+        for table in Vec::from_iter(cut.filter(|table| truncated.contains(table))) {
             self.request(Backfill { table, ..Backfill::default() });
         }
     }
@@ -227,7 +278,7 @@ impl Ledger {
         let name = self.name(backfill.table);
         let text = format!("targets may keep rows that table {name} no longer has, because {cause}");
         match backfill.erasure {
-            Some(Erasure { is_required: true, .. }) => self.report_gap(&text, [name].into(), false),
+            Some(Erasure { cause: Cause::Loss, .. }) => self.report_gap(&text, [name].into(), false),
             Some(_) => self.notices.push(Notice::Warning(text)),
             None => {}
         }
@@ -239,8 +290,8 @@ impl Ledger {
         is_streamed && self.removes_rows == Some(true) && !self.restricted.contains_key(&table)
     }
 
-    fn request_erasure(&mut self, table: u32, is_required: bool) {
-        self.request(Backfill { table, erasure: Some(Erasure { start: None, is_required }), ..Backfill::default() });
+    fn request_erasure(&mut self, table: u32, cause: Cause) {
+        self.request(Backfill { table, erasure: Some(Erasure { cause, ..Erasure::default() }), ..Backfill::default() });
     }
 
     /// Reads all tables again. The doubt is a gap for those that cannot be.
@@ -255,7 +306,7 @@ impl Ledger {
             let cause = doubt.split(';').next().unwrap_or_default();
             self.notices.push(Notice::Progress(format!("{cause}; all tables are read again")));
         }
-        reread.into_iter().for_each(|table| self.request_erasure(table, true));
+        reread.into_iter().for_each(|table| self.request_erasure(table, Cause::Loss));
     }
 
     /// The topic of a dropped or renamed table is repaired by an erasure of the table that now has its name.
@@ -290,7 +341,8 @@ impl Ledger {
         for TableDifference { table, name, difference } in findings {
             if difference.needs_erasure() && self.may_erase(table) {
                 let (description, damage) = difference.describe();
-                self.request_erasure(table, matches!(damage, Damage::Known(_)));
+                let cause = if matches!(damage, Damage::Known(_)) { Cause::Loss } else { Cause::Maintenance };
+                self.request_erasure(table, cause);
                 self.notices.push(Notice::Progress(format!("table {name} {description}{BACKFILL}")));
                 continue;
             }
@@ -350,7 +402,7 @@ impl Ledger {
                     let filter = signal.filter(&name);
                     let has_keys = self.restricted.get(&id) != Some(&Readability::Once);
                     let erases = filter.is_none() && has_keys && self.removes_rows == Some(true);
-                    let erasure = erases.then(Erasure::default);
+                    let erasure = erases.then(|| Erasure { cause: Cause::Request, ..Erasure::default() });
                     self.request(Backfill { table: id, filter, erasure, ..Backfill::default() });
                 }
             }
@@ -391,7 +443,8 @@ impl Ledger {
         if new.is_whole() {
             let replaced = self.offset.backfills.queue.iter().filter(|other| other.table == new.table);
             for erasure in replaced.filter_map(|other| other.erasure.as_ref()) {
-                new.erasure.get_or_insert_default().is_required |= erasure.is_required;
+                let merged = new.erasure.get_or_insert_default();
+                merged.cause = merged.cause.max(erasure.cause);
             }
         }
         let is_paused = self.offset.backfills.is_paused;

@@ -58,6 +58,9 @@ pub(crate) struct TableState {
     /// The checksums of columns that the stream has described and no survey has shown, each with whether a survey has
     /// missed it. One survey may be older than a column. After a second, the column was renamed, and so has other records.
     unseen_columns: BTreeMap<u32, bool>,
+    /// A checksum of its topic's id, once that was seen.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) topic_id: Option<u32>,
 }
 
 /// What the stream has said about a table that no survey has shown yet.
@@ -155,7 +158,10 @@ impl Tables {
                 next.by_id.insert(id, TableState { name, membership: None, was_renamed: false, ..state.clone() });
                 continue;
             };
-            next.by_id.entry(id).and_modify(|next| next.column_names.extend(&state.column_names));
+            next.by_id.entry(id).and_modify(|next| {
+                next.column_names.extend(&state.column_names);
+                next.topic_id = state.topic_id.filter(|_| next.name == state.name);
+            });
             let is_shown = |checksum| table.columns.iter().any(|it| column_checksum(&it.name, it.type_id) == checksum);
             for (&checksum, &was_missed) in state.unseen_columns.iter().filter(|(checksum, _)| !is_shown(**checksum)) {
                 if was_missed {

@@ -11,6 +11,7 @@ use super::connection::Connection;
 use crate::cdc::machine::cursor::Bound;
 use crate::cdc::records::definition::{Column, Definition};
 use crate::cdc::records::row::Cell;
+use crate::cdc::withholding::treatment::Treatment;
 use crate::hex::to_hex;
 
 pub(crate) const UUID_OID: u32 = 2950;
@@ -18,17 +19,24 @@ pub(crate) const INTEGER_OIDS: [u32; 3] = [20, 21, 23];
 
 pub(crate) struct Order {
     columns: Vec<Column>,
-    /// A table without a key is sorted by a digest of its columns. Equal rows are then neighbours.
+    /// A table without a key is sorted by a digest of its published columns. Equal rows are then neighbours.
     is_digest: bool,
 }
 
 impl Order {
     /// `None` for a table that has no key and is not worth sorting, or that has no columns.
     pub(crate) fn new(definition: &Definition, sorts_keyless: bool) -> Option<Self> {
-        Self::of(definition, &definition.row_identity).or_else(|| {
-            let columns: Vec<_> = definition.columns.iter().filter(|column| !column.is_generated).cloned().collect();
+        Self::storable(definition, &definition.row_identity).or_else(|| {
+            let is_sorted = |column: &&Column| !column.is_generated && column.treatment == Treatment::Published;
+            let columns: Vec<_> = definition.columns.iter().filter(is_sorted).cloned().collect();
             (sorts_keyless && !columns.is_empty()).then_some(Self { columns, is_digest: true })
         })
+    }
+
+    /// As [`Order::of`], but also `None` if a column is withheld, since the offset holds a row's values in the order.
+    pub(crate) fn storable(definition: &Definition, names: &[String]) -> Option<Self> {
+        Self::of(definition, names)
+            .filter(|it| it.columns.iter().all(|column| column.treatment == Treatment::Published))
     }
 
     /// `None` if there are no names, or one is not that of a column.

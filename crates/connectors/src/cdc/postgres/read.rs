@@ -18,7 +18,7 @@ use super::select::{definition, relation, select};
 use super::server::{self, MAY_BE_SYNCHRONOUS};
 use super::session::{Budget, Session};
 use super::topics;
-use crate::cdc::machine::backfill::Backfill;
+use crate::cdc::machine::backfill::{Backfill, Cause};
 use crate::cdc::machine::cursor::{Bound, Key};
 use crate::cdc::machine::{Chunk, ReadEnd};
 use crate::cdc::records::definition::TableName;
@@ -144,7 +144,8 @@ impl Read {
         }
         let Some((table, from, published)) = lock_known(*oid, session, batch).await? else { return Ok(None) };
         let definition = &table.definition;
-        let order = Order::of(definition, &definition.row_identity).or_else(|| Order::of(definition, &definition.key));
+        let order =
+            [&definition.row_identity, &definition.key].into_iter().find_map(|it| Order::storable(definition, it));
         let after = order.as_ref().zip(last.as_ref()).filter(|(order, last)| order.checksum() == last.order);
         let after = after.map_or_else(|| "true".to_owned(), |(order, last)| order.after(last));
         let mut filter = filter.clone();
@@ -206,6 +207,7 @@ impl Read {
 pub(crate) async fn end_reread(
     oid: u32,
     start: Cut,
+    cause: Cause,
     session: &mut Session,
     batch: &mut SourceBatch,
 ) -> anyhow::Result<()> {
@@ -213,7 +215,8 @@ pub(crate) async fn end_reread(
         Ok(Some((table, ..))) => {
             let position = Position::new(format!("the end of the reread of {}", table.definition.name), None);
             batch.set_positions(move |_| position.clone());
-            let marker = topics::marker(oid, &table.definition.name, Some(start), session);
+            let mut marker = topics::marker(oid, &table.definition.name, Some(start), session);
+            marker.is_routine = cause == Cause::Maintenance;
             let has_marker = session.events.end_reread(&table, &marker, batch);
             session.machine.on_erasure(has_marker);
         }

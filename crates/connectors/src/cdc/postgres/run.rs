@@ -1,7 +1,9 @@
 //! One run of the connector: takes the machine's next step, carries it out, and reports the offset.
 
+use std::time::Duration;
+
 use anyhow::{Context as _, bail};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use vltava_connect_api::{KeyCheck, SourceBatch};
 use vltava_host::clock;
 
@@ -21,6 +23,11 @@ use crate::cdc::machine::{Checkpoint, Notice, Step};
 const REKEYED: &str = "have another type, and so other bytes: if its topic is compacted or has several partitions, a \
     target that has not read the earlier records yet may keep deleted or outdated rows";
 
+/// How often the topics' ids are looked up, how soon after a topic's first record, and how long the stream may wait.
+const IDENTIFY_INTERVAL: Duration = Duration::from_secs(10);
+const IDENTIFY_DELAY: Duration = Duration::from_millis(500);
+const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The machine, and what its steps keep open.
 pub(crate) struct Run {
     pub(crate) session: Session,
@@ -35,6 +42,7 @@ pub(crate) struct Run {
     /// Starts `source.sequence` until the first stream's first commit.
     last_commit: Option<Lsn>,
     heartbeat_at: Instant,
+    identify_at: Instant,
     clock: Clock,
 }
 
@@ -59,8 +67,18 @@ impl Run {
         last_commit: Option<Lsn>,
         clock: Clock,
     ) -> Self {
-        let (committed, heartbeat_at) = (Lsn(0), Instant::now());
-        Self { session, watchdog, snapshot, stream: None, read: None, committed, last_commit, heartbeat_at, clock }
+        Self {
+            session,
+            watchdog,
+            snapshot,
+            stream: None,
+            read: None,
+            committed: Lsn(0),
+            last_commit,
+            heartbeat_at: Instant::now(),
+            identify_at: Instant::now(),
+            clock,
+        }
     }
 
     pub(crate) async fn poll(&mut self, batch: &mut SourceBatch) -> anyhow::Result<()> {
@@ -74,6 +92,7 @@ impl Run {
 
     /// Completes a batch with the machine's notices and its offset.
     pub(crate) async fn report(&mut self, batch: &mut SourceBatch, key_checks: &KeyChecks) {
+        self.identify_topics(batch).await;
         let session = &mut self.session;
         let may_compact = session.machine.offset().began_empty;
         batch.keyed_topics.retain(|topic| may_compact && !topics::is_shared(topic, session));
@@ -157,10 +176,23 @@ impl Run {
             }
             Step::Commit => {}
             Step::Cut(table) => topics::cut(table, session).await?,
-            Step::Erasure(table, start) => read::end_reread(table, start, session, batch).await?,
+            Step::Erasure(table, start, cause) => read::end_reread(table, start, cause, session, batch).await?,
             Step::Idle => sleep(POLL_TIMEOUT).await,
         }
         Ok(())
+    }
+
+    /// A deleted topic lacks the rows that do not change again.
+    async fn identify_topics(&mut self, batch: &SourceBatch) {
+        let may_reread = self.session.machine.removes_rows() == Some(true) && self.read.is_none();
+        if may_reread && self.identify_at <= Instant::now() {
+            // The next lookup makes up for one that fails.
+            drop(timeout(IDENTIFY_TIMEOUT, topics::identify(&mut self.session)).await);
+            self.identify_at = Instant::now() + IDENTIFY_INTERVAL;
+        }
+        if !batch.keyed_topics.is_empty() {
+            self.identify_at = self.identify_at.min(Instant::now() + IDENTIFY_DELAY);
+        }
     }
 
     async fn beat(&mut self, batch: &mut SourceBatch) -> anyhow::Result<()> {

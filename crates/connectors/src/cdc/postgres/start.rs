@@ -1,6 +1,6 @@
 //! Opens the database for a run: asks what the machine's decision needs, and prepares what its plan says.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,11 +34,8 @@ use crate::cdc::machine::survey::CatalogSurvey;
 use crate::cdc::machine::{Machine, Opened};
 use crate::cdc::records::events::Events;
 use crate::cdc::records::options::Options;
-use crate::cdc::withholding::Kept;
+use crate::cdc::withholding::Remembered;
 use crate::postgres::connection::predecessor;
-
-const MISSED_DELETES: &str = "a new snapshot follows earlier records, so targets may keep rows that were deleted in \
-    between; for a table that is not read again, such as one without a key, the target must have been emptied";
 
 const MIN_SERVER_VERSION: u32 = 120_000;
 
@@ -52,7 +49,9 @@ pub(crate) struct Request {
     pub(crate) destinations: Arc<dyn Destinations>,
     /// Those that have arrived outside the stream.
     pub(crate) signals: Vec<Signal>,
-    pub(crate) kept: Option<Kept>,
+    pub(crate) remembered: Option<Remembered>,
+    /// Whether the connector has had an offset, which was reset.
+    pub(crate) was_reset: bool,
     /// Takes a description of what the start waits for.
     pub(crate) waits: watch::Sender<Option<String>>,
 }
@@ -74,22 +73,25 @@ struct Opening<'a> {
 
 impl Request {
     pub(crate) async fn start(self, stored: Option<Offset>, batch: &mut SourceBatch) -> anyhow::Result<Started> {
-        let Self { options, database, events, destinations, signals, kept, waits } = self;
+        let Self { options, database, events, destinations, signals, remembered, was_reset, waits } = self;
         let policy = options.policy;
         let mut sql = database.endpoint.connect(Protocol::Sql).await?;
         let server_version = sql.value("SHOW server_version_num", 0).await?.parse()?;
         ensure!(server_version >= MIN_SERVER_VERSION, "change capture needs PostgreSQL 12 or later");
-        let is_new = stored.is_none() && !topics::has_records(&mut sql, &options, &*destinations).await?;
+        let mut filled = BTreeMap::new();
+        if stored.is_none() {
+            filled = topics::filled(&mut sql, &options, &*destinations).await?;
+        }
         // Only a connector that began with empty topics has written the exact format, which outlasts a reset.
         let began_empty = match &stored {
             Some(offset) => offset.began_empty,
-            None => is_new || options.modes.format == Format::Exact,
+            None => filled.is_empty() || options.modes.format == Format::Exact,
         };
         let mut opening =
             Opening { options: &options, database: &database, waits: &waits, sql: &mut sql, server_version };
         let (mut plan, (opened, snapshot), watchdog) = if policy.snapshot_mode == SnapshotMode::InitialOnly {
-            withholding::start(opening.sql, &options, stored.as_ref(), kept, None).await?;
-            let plan = Plan::without_slot(stored);
+            withholding::start(opening.sql, &options, stored.as_ref(), remembered, None).await?;
+            let plan = Plan::without_slot(stored.clone());
             let opened = opening.without_slot(&plan, batch).await?;
             (plan, opened, None)
         } else {
@@ -98,13 +100,11 @@ impl Request {
                 Decision::Run(plan) => plan,
                 Decision::Record(offset) => return Ok(Started::Lost(Box::new(offset))),
             };
-            withholding::start(opening.sql, &options, stored.as_ref(), kept, plan.offset.history.as_ref()).await?;
+            withholding::start(opening.sql, &options, stored.as_ref(), remembered, plan.offset.history.as_ref())
+                .await?;
             plan.offset.signals.extend(signals);
-            // Behind a router, a topic's records may be those of another connector.
-            let has_run = stored.is_some() || (!is_new && !policy.merges_topics);
-            let has_missed_deletes = has_run && !plan.continues && plan.offset.cursor.is_some();
-            if has_missed_deletes && policy.removes_rows.unwrap_or(began_empty) {
-                plan.offset.doubt = Some(MISSED_DELETES.to_owned());
+            if stored.is_some() && !plan.continues {
+                filled = topics::filled(opening.sql, &options, &*destinations).await?;
             }
             let opened = opening.with_slot(&plan, replication, slot, batch).await?;
             (plan, opened, Some(start_watchdog(database.endpoint.connect(Protocol::Sql).await?)))
@@ -113,7 +113,12 @@ impl Request {
         plan.offset.began_empty = began_empty;
         let (last_commit, clock) = (plan.continues.then_some(plan.offset.progress.end), Clock::start());
         let machine = Machine::new(policy, plan, opened, clock.now_ms());
-        let machine = machine.map_err(|cause| must_repeat(cause, snapshot.as_ref()))?;
+        let mut machine = machine.map_err(|cause| must_repeat(cause, snapshot.as_ref()))?;
+        let has_run = stored.is_some() || was_reset;
+        // A router may send the tables of several connectors to one topic.
+        if snapshot.is_some() && (has_run || !policy.merges_topics) {
+            machine.on_earlier_records(filled, has_run);
+        }
         let session = Session { machine, options, database, sql, server_version, events, destinations };
         Ok(Started::Running(Box::new(Run::new(session, snapshot, watchdog, last_commit, clock))))
     }

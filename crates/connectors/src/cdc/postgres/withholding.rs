@@ -11,7 +11,7 @@ use crate::cdc::machine::position::History;
 use crate::cdc::records::definition::Definition;
 use crate::cdc::records::options::Options;
 use crate::cdc::withholding::treatment::Treatment;
-use crate::cdc::withholding::{CatalogTable, Kept, Past, Withholding};
+use crate::cdc::withholding::{CatalogTable, Past, Remembered, Withholding};
 
 #[derive(Deserialize)]
 struct Schema {
@@ -23,7 +23,7 @@ pub(crate) async fn start(
     connection: &mut Connection,
     options: &Options,
     stored: Option<&Offset>,
-    kept: Option<Kept>,
+    remembered: Option<Remembered>,
     history: Option<&History>,
 ) -> anyhow::Result<()> {
     let withholding = &options.withholding;
@@ -34,10 +34,10 @@ pub(crate) async fn start(
     let ignored = tables.iter().filter(|table| !options.may_capture(&table.name)).map(|table| table.oid);
     let own = stored.and_then(|stored| {
         let database = stored.history.as_ref().map(|history| history.database.clone());
-        Some(Kept { encoded: stored.withheld.as_deref()?.to_owned(), database })
+        Some(Remembered { encoded: stored.withheld.as_deref()?.to_owned(), database })
     });
-    let past = match (own.or(kept), stored) {
-        (Some(Kept { encoded, database }), _) => {
+    let past = match (own.or(remembered), stored) {
+        (Some(Remembered { encoded, database }), _) => {
             let is_same_database = database.zip(history).is_none_or(|(database, now)| database == now.database);
             Past::Recorded { encoded: encoded.into(), is_same_database }
         }

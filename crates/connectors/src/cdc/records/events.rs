@@ -113,6 +113,11 @@ impl Events {
         true
     }
 
+    /// Its next record has the worker create it again.
+    pub(crate) fn forget_topic(&mut self, topic: &str) {
+        self.topics.remove(topic);
+    }
+
     fn between_changes<T>(&mut self, write: impl FnOnce(&mut Self) -> T) -> T {
         let Provenance { lsn, last_commit, .. } = self.provenance;
         let (time_us, snapshot) = (clock::now().0 * 1000, Some("incremental"));

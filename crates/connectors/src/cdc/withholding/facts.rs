@@ -44,16 +44,16 @@ pub(crate) enum Past {
     },
 }
 
-/// The fields of an offset that outlast its reset.
+/// The fields of an offset that hold the memory of withheld names. They outlast its reset.
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Kept {
+pub(crate) struct Remembered {
     #[serde(rename = "vltava_withheld")]
     pub(crate) encoded: String,
     #[serde(rename = "vltava_database")]
     pub(crate) database: Option<String>,
 }
 
-impl Kept {
+impl Remembered {
     /// Where a reset leaves them, until the connector commits an offset.
     pub(crate) fn partition() -> Value {
         json!({"vltava_withheld": "names"})
@@ -62,7 +62,7 @@ impl Kept {
     /// Each `topic.prefix` that the connector has had has an offset of its own.
     pub(crate) fn newest(offsets: &Offsets) -> Option<Self> {
         let with_memory = offsets.iter().filter_map(|(_, offset)| Some((offset, Self::deserialize(offset).ok()?)));
-        with_memory.max_by_key(|(offset, _)| offset["lsn"].as_u64().unwrap_or(u64::MAX)).map(|(_, kept)| kept)
+        with_memory.max_by_key(|(offset, _)| offset["lsn"].as_u64().unwrap_or(u64::MAX)).map(|(_, memory)| memory)
     }
 }
 

@@ -21,6 +21,9 @@ pub(super) struct KnownTable {
     pub(super) related_names: BTreeSet<TableName>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_partitioned: bool,
+    /// Whether it has ever been a partition, or has inherited from a table.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_child: bool,
     /// By number. Dropped ones stay, since the stream may still have their values.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) columns: BTreeMap<i16, KnownColumn>,
@@ -44,6 +47,7 @@ impl KnownTable {
         names: BTreeSet::new(),
         related_names: BTreeSet::new(),
         is_partitioned: false,
+        is_child: false,
         columns: BTreeMap::new(),
     };
 
@@ -51,6 +55,7 @@ impl KnownTable {
     pub(super) fn observe(&mut self, rules: &Rules, table: &CatalogTable, sources: &[&Self], bases: &[&Self]) {
         self.name = table.name.to_string();
         self.is_partitioned |= table.is_partitioned;
+        self.is_child |= table.parent.is_some() || !bases.is_empty();
         self.names.insert(table.name.clone());
         self.names.extend(sources.iter().flat_map(|source| &source.names).cloned());
         self.related_names.extend(bases.iter().flat_map(|base| &base.names).cloned());
@@ -81,6 +86,16 @@ impl KnownTable {
             column.other_names.remove(name);
             self.columns.insert(number, column);
         }
+    }
+
+    /// Whether a table with its last names, as from a dump, would escape a rule that applies to it.
+    pub(super) fn relies_on_earlier_names(&self, rules: &Rules) -> bool {
+        let Some(name) = self.names.iter().find(|name| name.to_string() == self.name) else { return false };
+        let is_stricter = |(number, column): (&i16, &KnownColumn)| {
+            self.treatment(rules, name, Some(*number), &column.name)
+                < Self::UNKNOWN.treatment(rules, name, None, &column.name)
+        };
+        !self.is_child && rules.allow(name) && (self.is_excluded(rules) || self.columns.iter().any(is_stricter))
     }
 
     pub(super) fn is_excluded(&self, rules: &Rules) -> bool {

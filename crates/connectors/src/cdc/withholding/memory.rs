@@ -120,10 +120,19 @@ impl Memory {
         self.dropped.clear();
     }
 
-    /// Returns whether anything has changed.
-    pub(super) fn forget_dropped(&mut self, existing: &BTreeMap<u32, String>, position: Lsn, committed: Lsn) -> bool {
+    /// A table that relies on earlier names stays until another has inherited them. Returns whether anything has changed.
+    pub(super) fn forget_dropped(
+        &mut self,
+        rules: &Rules,
+        existing: &BTreeMap<u32, String>,
+        position: Lsn,
+        committed: Lsn,
+    ) -> bool {
+        let present = self.tables.iter().filter(|(oid, _)| existing.contains_key(oid));
+        let names: BTreeSet<_> = present.map(|(_, known)| &known.name).collect();
+        let stays = |known: &KnownTable| !names.contains(&known.name) && known.relies_on_earlier_names(rules);
         let known = self.tables.keys().chain(&self.omitted).chain(self.included.keys());
-        let missing = known.filter(|oid| !existing.contains_key(oid));
+        let missing = known.filter(|oid| !existing.contains_key(oid) && !stays(self.table(**oid)));
         let mut dropped: BTreeMap<_, _> =
             missing.map(|oid| (*oid, self.dropped.get(oid).copied().unwrap_or(position))).collect();
         let mut has_changed = dropped != self.dropped;

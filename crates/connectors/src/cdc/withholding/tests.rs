@@ -198,3 +198,15 @@ fn a_dropped_table_is_remembered_until_the_stream_has_passed_it() {
         assert_eq!(withholding.captures(1, &renamed), is_forgotten);
     }
 }
+
+#[test]
+fn a_table_that_is_dropped_and_restored_keeps_its_earlier_names() {
+    for (rule, renamed) in [("table.exclude.list=s.a", "s.b id ssn"), ("column.exclude.list=s.a.ssn", "s.a id tax")] {
+        let withholding = withholding(rule);
+        withholding.start(&Past::None, &[], &catalog("1 s.a id ssn")).unwrap();
+        withholding.survey(&catalog(&format!("1 {renamed}"))).unwrap();
+        withholding.forget_dropped(&BTreeMap::new(), Lsn(10), Lsn(10));
+        let warnings = withholding.survey(&catalog(&format!("2 {renamed}"))).unwrap();
+        assert!(warnings[0].contains("stays withheld"), "{rule}");
+    }
+}

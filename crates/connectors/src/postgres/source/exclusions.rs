@@ -18,7 +18,8 @@ const PATTERNS: &str = "table.exclude.list";
 pub(crate) struct Exclusions {
     rules: Vec<Rule>,
     memory: Memory,
-    /// Whether its offsets are from a release or a connector without a memory. The table of a rule that matches nothing may have been dropped.
+    /// Whether the offsets were written without a memory, as by an earlier release.
+    /// A rule that matches nothing may then be one for a table that was dropped.
     has_unknown_past: bool,
 }
 
@@ -36,11 +37,14 @@ struct Memory {
     matched: BTreeSet<String>,
     /// The excluded ones, by OID.
     tables: BTreeMap<u32, Known>,
+    /// The renamed ones that the catalog lacks, as during a restore or in a wrong database.
+    absent: Vec<Known>,
 }
 
-#[derive(PartialEq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 struct Known {
     last_name: Name,
+    is_partition: bool,
     /// Its own and its ancestors' names that a rule has matched.
     names: BTreeSet<Name>,
 }
@@ -78,7 +82,7 @@ impl Exclusions {
 
     /// Whether there is no rule, and no table that a removed rule must release.
     pub(crate) fn is_empty(&self) -> bool {
-        self.rules.is_empty() && self.memory.tables.is_empty()
+        self.rules.is_empty() && self.memory.known().next().is_none()
     }
 
     pub(crate) fn resume(&mut self, offsets: &Offsets) -> anyhow::Result<()> {
@@ -103,7 +107,8 @@ impl Exclusions {
         offsets: &Offsets,
         batch: &mut SourceBatch,
     ) -> anyhow::Result<()> {
-        let memory = Memory { cluster, matched: self.matched_rules(catalog)?, tables: self.excluded(cluster, catalog) };
+        let tables = self.excluded(cluster, catalog);
+        let memory = Memory { cluster, matched: self.matched_rules(catalog)?, absent: self.absent(&tables), tables };
         for Listed { oid, parent, name } in catalog {
             if parent.is_some() || !memory.tables.contains_key(oid) || self.matches(name) {
                 continue;
@@ -134,7 +139,7 @@ impl Exclusions {
 
     fn matched_rules(&self, catalog: &[Listed]) -> anyhow::Result<BTreeSet<String>> {
         for rule in self.rules.iter().filter(|rule| !self.memory.matched.contains(&rule.text)) {
-            let remembered = self.memory.tables.values().flat_map(|known| &known.names);
+            let remembered = self.memory.known().flat_map(|known| &known.names);
             let mut names = catalog.iter().map(|table| &table.name).chain(remembered);
             ensure!(
                 self.has_unknown_past || names.any(|name| rule.matches(name)),
@@ -148,7 +153,7 @@ impl Exclusions {
 
     fn excluded(&self, cluster: i64, catalog: &[Listed]) -> BTreeMap<u32, Known> {
         let by_name: BTreeMap<_, _> =
-            self.memory.tables.values().map(|it| ((&it.last_name.schema, &it.last_name.table), it)).collect();
+            self.memory.known().map(|it| ((&it.last_name.schema, &it.last_name.table), it)).collect();
         let by_oid: BTreeMap<_, _> = catalog.iter().map(|table| (table.oid, table)).collect();
         let mut excluded = BTreeMap::new();
         for table in catalog {
@@ -160,14 +165,33 @@ impl Exclusions {
                 names.extend(earlier.chain([name]).filter(|name| self.matches(name)).cloned());
             }
             if !names.is_empty() {
-                excluded.insert(table.oid, Known { last_name: table.name.clone(), names });
+                let is_partition = table.parent.is_some();
+                excluded.insert(table.oid, Known { last_name: table.name.clone(), is_partition, names });
             }
         }
         excluded
     }
 
+    /// The known tables that only an earlier name excludes, and whose last name no `present` one has.
+    fn absent(&self, present: &BTreeMap<u32, Known>) -> Vec<Known> {
+        let taken: BTreeSet<_> = present.values().map(|it| (&it.last_name.schema, &it.last_name.table)).collect();
+        let is_absent = |known: &&Known| {
+            !known.is_partition
+                && !taken.contains(&(&known.last_name.schema, &known.last_name.table))
+                && !self.matches(&known.last_name)
+                && known.names.iter().any(|name| self.matches(name))
+        };
+        self.memory.known().filter(is_absent).cloned().collect()
+    }
+
     fn matches(&self, name: &Name) -> bool {
         self.rules.iter().any(|rule| rule.matches(name))
+    }
+}
+
+impl Memory {
+    fn known(&self) -> impl Iterator<Item = &Known> {
+        self.absent.iter().chain(self.tables.values())
     }
 }
 

@@ -132,7 +132,7 @@ impl Connector {
                 }
                 None => run.machine.on_chunk(Chunk::Busy),
             },
-            Step::Erasure(table, start) => {
+            Step::Erasure(table, start, _) => {
                 let known = &run.machine.offset().tables().unwrap().by_id[&table].name;
                 match database.tables.get(&table).filter(|table| table.name == known) {
                     Some(table) => {
