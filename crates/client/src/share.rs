@@ -25,7 +25,7 @@ use vltava_types::{ErrorCode, TopicId};
 use crate::consumer::decode::payload_size;
 use crate::network::Network;
 use crate::{ApiError, ClusterView, ConsumerRecord, Security, SettingError, Settings, TopicPartition};
-use locks::{Delivery, Run};
+use locks::Run;
 use membership::Membership;
 use requests::Schedule;
 use responses::{Completion, Failures};
@@ -60,8 +60,6 @@ pub struct ShareRecord {
     pub record: ConsumerRecord,
     /// 1 at the first delivery.
     pub delivery_count: i16,
-    /// Whether it was written in a transaction. That may be open or aborted, unless the group reads committed records.
-    pub is_transactional: bool,
     topic_id: TopicId,
     session: u64,
 }
@@ -258,10 +256,9 @@ impl ShareConsumer {
             for (&(topic_id, _), locks) in &mut session.locks {
                 while taken.len() < max_records && bytes < max_bytes {
                     match locks.next_record() {
-                        Ok(Some(Delivery { record, count: delivery_count, is_transactional })) => {
+                        Ok(Some((record, delivery_count))) => {
                             bytes += payload_size(record.key.as_ref(), record.value.as_ref());
-                            let session = session.serial;
-                            taken.push(ShareRecord { record, delivery_count, is_transactional, topic_id, session });
+                            taken.push(ShareRecord { record, delivery_count, topic_id, session: session.serial });
                         }
                         Ok(None) => break,
                         Err(cause) => {

@@ -12,7 +12,6 @@ mod queue;
 mod range;
 mod schemas;
 mod template;
-mod undecided;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

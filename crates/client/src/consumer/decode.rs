@@ -1,7 +1,6 @@
 //! Decodes the record batches of a Fetch response.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -50,8 +49,6 @@ pub(crate) struct Decoded {
     pub(crate) next_offset: Option<Offset>,
     /// The leader epoch and base offset of each batch whose epoch differs from the one before.
     pub(crate) epochs: Vec<(LeaderEpoch, Offset)>,
-    /// The offsets of each batch that belongs to a transaction, in order.
-    pub(crate) transactional: Vec<Range<Offset>>,
 }
 
 /// Decodes the fetched records at or after `from`. It works a few batches at a time, because decoded records take
@@ -118,9 +115,6 @@ impl Decoder {
                 && self.aborting.contains(&header.producer_id.0)
             {
                 continue;
-            }
-            if header.is_transactional() {
-                decoded.transactional.push(header.base_offset..header.next_offset());
             }
             for record in batch::records(&batch, MAX_UNCOMPRESSED_BYTES)? {
                 let record = record?;

@@ -3,7 +3,6 @@
 //! Invariant: an offset is accepted or rejected only after [`Locks::next_record`] has returned its record.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -37,20 +36,12 @@ pub(super) struct Run {
     pub requested: Option<Acknowledgement>,
 }
 
-pub(super) struct Delivery {
-    pub record: ConsumerRecord,
-    pub count: i16,
-    pub is_transactional: bool,
-}
-
 /// The part of a response that the application has not received. Its batches also have other members' records.
 struct Fetched {
     acquired: VecDeque<AcquiredRecords>,
     expires_at: Instant,
     decoder: Decoder,
     records: VecDeque<ConsumerRecord>,
-    /// The offsets of the decoded batches that belong to transactions.
-    transactional: Vec<Range<Offset>>,
     /// The offset after the last decoded batch.
     decoded_end: i64,
 }
@@ -79,7 +70,6 @@ impl Locks {
             expires_at,
             decoder,
             records: VecDeque::new(),
-            transactional: Vec::new(),
             decoded_end: 0,
         });
     }
@@ -90,11 +80,11 @@ impl Locks {
         self.held.retain(|_, expires_at| now < *expires_at);
     }
 
-    /// The next acquired record. Acknowledges the offsets without a record that it passes.
-    pub fn next_record(&mut self) -> Result<Option<Delivery>, RecordError> {
+    /// The next acquired record and its delivery count. Acknowledges the offsets without a record that it passes.
+    pub fn next_record(&mut self) -> Result<Option<(ConsumerRecord, i16)>, RecordError> {
         while let Some(fetched) = self.fetched.front_mut() {
             let next = fetched.next_record(&mut self.unsent);
-            if let Ok(Some(Delivery { record, .. })) = &next {
+            if let Ok(Some((record, _))) = &next {
                 self.held.insert(record.offset.0, fetched.expires_at);
                 return next;
             }
@@ -169,21 +159,19 @@ impl Run {
 }
 
 impl Fetched {
-    fn next_record(&mut self, unsent: &mut BTreeMap<i64, Run>) -> Result<Option<Delivery>, RecordError> {
+    fn next_record(&mut self, unsent: &mut BTreeMap<i64, Run>) -> Result<Option<(ConsumerRecord, i16)>, RecordError> {
         while !self.acquired.is_empty() {
             if self.records.is_empty() {
                 let decoded = self.decoder.decode()?;
                 self.decoded_end = decoded.next_offset.map_or(self.decoded_end, |end| end.0);
                 self.records = decoded.records.into();
-                self.transactional = decoded.transactional;
             }
             let Some(record) = self.records.pop_front() else { break };
             self.acknowledge_below(record.offset.0, AcknowledgeType::Gap, unsent);
             if let Some(range) = self.acquired.front().filter(|range| range.first_offset == record.offset.0) {
-                let count = range.delivery_count;
-                let is_transactional = self.transactional.iter().any(|batch| batch.contains(&record.offset));
+                let delivery_count = range.delivery_count;
                 self.remove_through(record.offset.0);
-                return Ok(Some(Delivery { record, count, is_transactional }));
+                return Ok(Some((record, delivery_count)));
             }
         }
         self.acknowledge_below(self.decoded_end, AcknowledgeType::Gap, unsent);
@@ -237,7 +225,7 @@ mod tests {
     }
 
     fn poll(locks: &mut Locks, count: usize) -> Vec<i64> {
-        std::iter::from_fn(|| locks.next_record().unwrap()).take(count).map(|it| it.record.offset.0).collect()
+        std::iter::from_fn(|| locks.next_record().unwrap()).take(count).map(|(record, _)| record.offset.0).collect()
     }
 
     fn text(runs: &[Run]) -> String {

@@ -1,7 +1,6 @@
 //! `vltava consume --queue`: takes records as a member of a share group, and accepts each once it is printed.
 
 use std::io::Write as _;
-use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use tokio::time::timeout;
@@ -10,7 +9,6 @@ use vltava_client::{Acknowledgement, ShareConsumer};
 
 use super::progress::ProgressTimer;
 use super::schemas::Decoder;
-use super::undecided::Undecided;
 use super::{Consume, POLL_TIMEOUT};
 use crate::commands::Outcome;
 use crate::commands::stall::{CLOSE_LIMIT, Transfer};
@@ -24,16 +22,20 @@ pub async fn run(arguments: &Consume, queue: &str, console: &mut Console<'_>) ->
     let transfer = Transfer { common, settings, topics, partition: None, is_write: false };
     let timer = ProgressTimer::new(&transfer);
     let mut admin = common.admin_with(settings, console).await?;
-    lookup::partitions(&mut admin, topics).await?;
-    // Kafka's default level delivers aborted records. A user may lack the right to read the queue's level.
-    let is_level_chosen = Box::pin(queues::has_isolation_level(&mut admin, queue)).await.unwrap_or(false);
-    let undecided = if is_level_chosen { None } else { Some(Undecided::new(arguments)?) };
+    let partitions = lookup::partitions(&mut admin, topics).await?;
+    match Box::pin(queues::prepare_to_join(&mut admin, queue)).await {
+        Ok(true) => {}
+        Ok(false) => Box::pin(queues::check_isolation(&mut admin, queue, &partitions)).await?,
+        Err(error) => {
+            console.complain(format_args!("warning: the new queue may deliver aborted records: {error:#}"))?;
+        }
+    }
     drop(admin);
     let mut signals = Signals::new()?;
     let outcome = tokio::select! {
         biased;
         () = signals.next() => Ok(()),
-        outcome = Box::pin(show(arguments, &mut consumer, undecided, timer, console)) => outcome,
+        outcome = show(arguments, &mut consumer, timer, console) => outcome,
     };
     let committed = timeout(common.limit(), consumer.commit()).await;
     let _ = timeout(if consumer.is_fetching() { common.limit() } else { CLOSE_LIMIT }, consumer.close()).await;
@@ -59,7 +61,6 @@ fn consumer(arguments: &Consume, queue: &str) -> anyhow::Result<ShareConsumer> {
 async fn show(
     arguments: &Consume,
     consumer: &mut ShareConsumer,
-    mut undecided: Option<Undecided>,
     mut timer: ProgressTimer<'_>,
     console: &mut Console<'_>,
 ) -> Outcome {
@@ -69,12 +70,7 @@ async fn show(
         for failure in consumer.commit().await.err().into_iter().flat_map(|error| error.failures) {
             console.complain(format_args!("warning: {failure}"))?;
         }
-        let held = undecided.as_ref().map_or(0, Undecided::count);
-        let wait = if held == 0 { POLL_TIMEOUT } else { Duration::ZERO };
-        let mut records = consumer.poll_up_to(remaining - held, wait).await?;
-        if let Some(undecided) = &mut undecided {
-            records = undecided.exchange(records, consumer, console).await?;
-        }
+        let records = consumer.poll_up_to(remaining, POLL_TIMEOUT).await?;
         for record in &records {
             let contents = decoder.select(record, console).await?.expect("--queue conflicts with filters");
             let mut bytes = Vec::new();
