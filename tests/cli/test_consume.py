@@ -59,8 +59,7 @@ def write(producer, topic, numbers, key=str):
 
 @pytest.fixture(scope="module")
 def readers(tmp_path_factory):
-    settings = {"log_cleaner_backoff_ms": "100", "log_message_timestamp_after_max_ms": str(START),
-                "group_share_min_record_lock_duration_ms": "1000"}
+    settings = {"log_cleaner_backoff_ms": "100", "log_message_timestamp_after_max_ms": str(START)}
     with running(Cluster(tmp_path_factory.mktemp("consume"), 1, **settings, **SHORT_REBALANCE_DELAY)) as cluster:
         readers = Readers(cluster.bootstrap)
         readers.shell.run("topics create plain transactional odd growing trimmed --partitions 2")
@@ -138,43 +137,36 @@ def test_a_reader_without_an_end_says_that_it_waits_for_a_transaction(readers, o
         assert reader.stderr.readline().startswith("note: an open transaction hides the newest records of ")
 
 
-def queue(readers, name, topic, configs):
-    """A queue as an application makes it, with Kafka's default level unless `configs` choose one."""
-    readers.shell.run(f"configs set group {name} share.auto.offset.reset=earliest {configs}")
+def queue(readers, name, topic):
+    """A queue as an application makes it, with Kafka's default level."""
+    readers.shell.run(f"configs set group {name} share.auto.offset.reset=earliest")
     return f"{topic} --queue {name}"
 
 
-def test_a_queue_shows_aborted_records_only_if_its_level_was_chosen(readers):
-    readers.shell.run("topics create ended --partitions 2")
-    producer = readers.producer(**{"transactional.id": "ended"})
-    producer.init_transactions(DEADLINE)
-    for first, end in ((0, producer.abort_transaction), (1500, producer.commit_transaction)) * 2:
-        producer.begin_transaction()
-        write(producer, "ended", range(first, first + 1500))
-        end(DEADLINE)
-    for level, configs in (("read_committed", ""), ("read_uncommitted", "share.isolation.level=read_uncommitted")):
-        expected = readers.kcat_places("ended", level)
-        line = f"{queue(readers, level, 'ended', configs)} --max {sum(map(len, expected))}"
-        assert places(readers.ours(line, "--format", PLACES)) == expected
+@pytest.mark.parametrize(("level", "option"),
+                         [("read_committed", ""), ("read_uncommitted", "--set isolation.level=read_uncommitted")])
+def test_a_queue_with_the_default_level_shows_what_kcat_shows(readers, level, option):
+    expected = readers.kcat_places("transactional", level)
+    line = f"{queue(readers, level, 'transactional')} {option} --max {sum(map(len, expected))}"
+    assert places(readers.ours(line, "--format", PLACES)) == expected
 
 
-def test_a_queue_keeps_the_records_of_an_open_transaction_until_it_ends(readers):
+def test_an_open_transaction_neither_blocks_a_queue_nor_uses_up_its_attempts(readers):
     readers.shell.run("topics create open --partitions 2")
-    line = queue(readers, "open", "open", "share.record.lock.duration.ms=2000")
+    line = f"{queue(readers, 'open', 'open')} --values --max"
+    readers.shell.run("configs set group open share.delivery.count.limit=2")
     producer = readers.producer(**{"transactional.id": "open"})
     producer.init_transactions(DEADLINE)
-    with readers.shell.background(f"consume {line} --values --max 3") as reader:
-        producer.begin_transaction()
-        write(producer, "open", [0])
-        assert reader.stderr.readline().startswith("note: an open transaction hides the newest records of open-0;")
-        write(readers.producer(), "open", [1])
-        assert reader.stdout.readline() == "value 1\n"
-        producer.commit_transaction(DEADLINE)
-        for number, end in ((2, producer.abort_transaction), (4, producer.commit_transaction)):
-            producer.begin_transaction()
-            write(producer, "open", [number])
-            end(DEADLINE)
-        assert reader.stdout.read() == "value 0\nvalue 4\n"
+    producer.begin_transaction()
+    write(producer, "open", range(0, 2000, 2))
+    producer.abort_transaction(DEADLINE)
+    producer.begin_transaction()
+    write(producer, "open", [2000])
+    for number in (1, 3, 5):
+        write(readers.producer(), "open", [number])
+        assert readers.ours(f"{line} 1") == f"value {number}\n".encode()
+    producer.commit_transaction(DEADLINE)
+    assert readers.ours(f"{line} 1") == b"value 2000\n"
 
 
 def test_formats_and_values_are_kcats_bytes(readers):

@@ -17,7 +17,7 @@ use crate::probe::Probe;
 use crate::progress::OffsetKind;
 use crate::reset::{self, Target};
 use crate::{Notices, lookup};
-pub use settings::{Settings, has_isolation_level, settings};
+pub use settings::{Settings, settings};
 
 pub(crate) const SHARE_GROUP_DESCRIBE_VERSION: i16 = 1;
 

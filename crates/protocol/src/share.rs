@@ -1,5 +1,5 @@
-//! The values of the share APIs (KIP-932) and of dead letters (KIP-1191), and Vltava's extension of
-//! DescribeShareGroupOffsets.
+//! The values of the share APIs (KIP-932) and of dead letters (KIP-1191), and Vltava's extensions of
+//! ShareFetch and DescribeShareGroupOffsets.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use vltava_types::TimestampMs;
@@ -32,7 +32,7 @@ pub mod dead_letter {
 }
 
 /// Far above the tags that Kafka assigns.
-const DETAILS_TAG: u32 = 0x564c;
+const TAG: u32 = 0x564c;
 
 /// What a member did with a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,6 +58,17 @@ impl AcknowledgeType {
 #[must_use]
 pub const fn next_session_epoch(epoch: i32) -> i32 {
     if epoch == i32::MAX { 1 } else { epoch + 1 }
+}
+
+/// The tagged fields of a ShareFetch whose member gets only committed records, whatever its group's level.
+#[must_use]
+pub fn only_committed() -> TaggedFields {
+    tagged(Bytes::new())
+}
+
+#[must_use]
+pub fn wants_only_committed(fields: &TaggedFields) -> bool {
+    fields.contains_tag(TAG)
 }
 
 /// The records of a share partition by state. The first four counts add up to its lag. The next three are totals since
@@ -95,7 +106,7 @@ impl ShareDetails {
 
     #[must_use]
     pub fn is_requested(fields: &TaggedFields) -> bool {
-        fields.contains_tag(DETAILS_TAG)
+        fields.contains_tag(TAG)
     }
 
     /// The number of unfinished records.
@@ -120,7 +131,7 @@ impl ShareDetails {
     /// `None` if the field is absent, as in Kafka's responses.
     #[must_use]
     pub fn decode(fields: &TaggedFields) -> Option<Self> {
-        let mut bytes: &[u8] = fields.iter().find(|field| field.tag() == DETAILS_TAG)?.data();
+        let mut bytes: &[u8] = fields.iter().find(|field| field.tag() == TAG)?.data();
         let mut number = || bytes.try_get_i64().ok();
         Some(Self {
             waiting: number()?,
@@ -137,5 +148,5 @@ impl ShareDetails {
 }
 
 fn tagged(data: Bytes) -> TaggedFields {
-    TaggedFields::from_sorted(vec![TaggedField::new(DETAILS_TAG, data)]).expect("one field is sorted")
+    TaggedFields::from_sorted(vec![TaggedField::new(TAG, data)]).expect("one field is sorted")
 }

@@ -124,12 +124,6 @@ impl Settings {
     }
 }
 
-/// Whether the group has a level of its own, and not the broker's default.
-pub async fn has_isolation_level(admin: &mut Admin, queue: &str) -> anyhow::Result<bool> {
-    let entries = entries(admin, ConfigResourceType::Group, queue).await?;
-    Ok(entries.iter().any(|it| it.name.as_str() == ISOLATION_LEVEL && it.config_source == ConfigSource::Group.code()))
-}
-
 /// The group configs that concern queues.
 pub async fn settings(admin: &mut Admin, queue: &str) -> anyhow::Result<BTreeMap<String, String>> {
     let mut configs = describe(admin, ConfigResourceType::Group, queue).await?;

@@ -5,6 +5,7 @@
 mod poll;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,7 +17,9 @@ use vltava_protocol::messages::share_fetch_response::{
     AcquiredRecords, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchableTopicResponse,
 };
 use vltava_protocol::messages::{ShareFetchRequest, ShareFetchResponse};
-use vltava_protocol::share::{BATCH_OPTIMIZED, CLOSE_SESSION_EPOCH, OPEN_SESSION_EPOCH, RECORD_LIMIT};
+use vltava_protocol::share::{
+    BATCH_OPTIMIZED, CLOSE_SESSION_EPOCH, OPEN_SESSION_EPOCH, RECORD_LIMIT, wants_only_committed,
+};
 use vltava_types::{ErrorCode, TopicPartition};
 
 use super::request::access::{Access, AccessContext};
@@ -53,7 +56,10 @@ async fn serve(context: &AccessContext<'_>, request: &ShareFetchRequest) -> Outc
         return Ok(ShareFetchResponse::default());
     }
 
-    let config = broker.groups.share_config(&member.group_id);
+    let mut config = broker.groups.share_config(&member.group_id);
+    if wants_only_committed(&request.unknown_tagged_fields) {
+        Arc::make_mut(&mut config).is_read_committed = true;
+    }
     let (added, forgotten) = (&batches.keys().copied().collect(), &forgotten(request));
     let session = match broker.shares.sessions.begin(SessionRequest {
         member,

@@ -46,6 +46,9 @@ pub struct ShareConsumerConfig {
     pub fetch_max_wait: Duration,
     pub allow_auto_create_topics: bool,
     pub retry_backoff: Duration,
+    /// Asks for committed records, whatever the group's level. Kafka ignores that.
+    #[doc(hidden)]
+    pub wants_only_committed: bool,
 }
 
 impl ShareConsumerConfig {
@@ -81,6 +84,7 @@ impl ShareConsumerConfig {
             fetch_max_wait: settings.millis("fetch.max.wait.ms", 500)?,
             allow_auto_create_topics: settings.flag("allow.auto.create.topics", true)?,
             retry_backoff: settings.millis("retry.backoff.ms", 100)?,
+            wants_only_committed: false,
         })
     }
 }

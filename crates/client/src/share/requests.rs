@@ -7,7 +7,7 @@ use futures::future::join_all;
 use tokio::time::{Instant, timeout};
 use vltava_host::{random, task};
 use vltava_protocol::messages::ShareAcknowledgeRequest;
-use vltava_protocol::share::{BATCH_OPTIMIZED, RECORD_LIMIT};
+use vltava_protocol::share::{BATCH_OPTIMIZED, RECORD_LIMIT, only_committed};
 
 use super::locks::Locks;
 use super::responses::{Completion, Response};
@@ -153,6 +153,9 @@ impl ShareConsumer {
             AcquireMode::BatchOptimized => BATCH_OPTIMIZED,
             AcquireMode::RecordLimit => RECORD_LIMIT,
         };
+        if config.wants_only_committed {
+            request.unknown_tagged_fields = only_committed();
+        }
         let pending = self.network.submit(broker, Purpose::Fetch, VERSION, &request, config.connection.timeout + wait);
         self.schedule.last_asked = Some(broker);
         self.schedule.empty_fetches += 1;

@@ -4,8 +4,7 @@ use std::io::Write as _;
 
 use anyhow::{Context as _, bail};
 use tokio::time::timeout;
-use vltava_admin::queues;
-use vltava_client::{Acknowledgement, ShareConsumer};
+use vltava_client::{Acknowledgement, Security, ShareConsumer, ShareConsumerConfig};
 
 use super::progress::ProgressTimer;
 use super::schemas::Decoder;
@@ -21,16 +20,7 @@ pub async fn run(arguments: &Consume, queue: &str, console: &mut Console<'_>) ->
     let mut consumer = consumer(arguments, queue)?;
     let transfer = Transfer { common, settings, topics, partition: None, is_write: false };
     let timer = ProgressTimer::new(&transfer);
-    let mut admin = common.admin_with(settings, console).await?;
-    let partitions = lookup::partitions(&mut admin, topics).await?;
-    match Box::pin(queues::prepare_to_join(&mut admin, queue)).await {
-        Ok(true) => {}
-        Ok(false) => Box::pin(queues::check_isolation(&mut admin, queue, &partitions)).await?,
-        Err(error) => {
-            console.complain(format_args!("warning: the new queue may deliver aborted records: {error:#}"))?;
-        }
-    }
-    drop(admin);
+    lookup::partitions(&mut common.admin_with(settings, console).await?, topics).await?;
     let mut signals = Signals::new()?;
     let outcome = tokio::select! {
         biased;
@@ -50,7 +40,12 @@ fn consumer(arguments: &Consume, queue: &str) -> anyhow::Result<ShareConsumer> {
     // A record that is locked and never printed would still have its delivery counted.
     settings.set_default("share.acquire.mode", "record_limit");
     settings.set_default("allow.auto.create.topics", "false");
-    let mut consumer = ShareConsumer::from_settings(&mut settings)?;
+    let levels = [("read_committed", true), ("read_uncommitted", false)];
+    let wants_only_committed = settings.choice("isolation.level", true, &levels)?;
+    let security = Security::from_settings(&mut settings)?;
+    let mut config = ShareConsumerConfig::from_settings(&mut settings)?;
+    config.wants_only_committed = wants_only_committed;
+    let mut consumer = ShareConsumer::with_security(config, security);
     if let Some(name) = settings.names().next() {
         bail!("{name} is not a setting of the share consumer");
     }
