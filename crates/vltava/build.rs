@@ -1,4 +1,4 @@
-//! Finds the commit that is being built, for `vltava::COMMIT`.
+//! Finds the commit that is being built, for `COMMIT`.
 //!
 //! `VLTAVA_COMMIT` names it where there is no git history, as in a source archive or a Docker context.
 

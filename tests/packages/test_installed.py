@@ -171,15 +171,15 @@ def test_the_jar_passes_the_example_for_spring_boot(project):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("path", "check"), [("vltava.test/cluster", "mod verify"), ("vltava-cluster", "build")])
-def test_the_go_module_has_its_present_and_its_released_import_path(project, path, check):
+def test_the_go_module_passes_verification(project):
+    path = "vltava.test/cluster"
     directory, run = project
     shutil.copytree(ROOT / "deploy/packages/go", directory / "vltava-cluster-go")
     (directory / "orders.go").write_text(f'package orders\n\nimport vltava "{path}"\n\nvar _ = vltava.Start\n')
     run("go", "mod", "init", "example.com/orders")
     run("go", "mod", "edit", f"-replace={path}=./vltava-cluster-go")
     run("go", "mod", "tidy")
-    run("go", *check.split())
+    run("go", "mod", "verify")
 
 
 @pytest.mark.long

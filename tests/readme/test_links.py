@@ -1,4 +1,4 @@
-"""Every link, and every page that a source file or a release names, leads to a file and a heading. Needs no network."""
+"""Every link, and every page that a source file names, leads to a file and a heading. Needs no network."""
 
 import os
 import re
@@ -14,20 +14,6 @@ from mdit_py_plugins.anchors import anchors_plugin
 ROOT = Path(__file__).resolve().parents[2]
 BOOK = ROOT / "docs"
 MARKDOWN = MarkdownIt().enable("table").use(anchors_plugin, max_level=6)
-
-#: The former paths of pages, as the messages and sample files of releases name them.
-RELEASED = [
-    "configuration.md",
-    "connect.md",
-    "java-connect.md",
-    "kubernetes.md",
-    "migration.md",
-    "operate/clocks.md",
-    "quorum.md",
-    "quorum.md#lost-quorum",
-    "replication-rules.md",
-    "tiered-storage.md",
-]
 
 
 def files(*suffixes: str) -> Iterator[Path]:
@@ -77,12 +63,8 @@ def test_pages_that_sources_name_exist():
     assert not broken, "\n".join(broken)
 
 
-def test_pages_that_releases_name_exist():
-    assert [link for link in RELEASED if not resolves(BOOK / "README.md", link)] == []
-
-
 def test_the_book_has_every_page():
-    assert set(BOOK.rglob("*.md")) - {BOOK / name for name in ("SUMMARY.md", *RELEASED)} == chapters()
+    assert set(BOOK.rglob("*.md")) - {BOOK / "SUMMARY.md"} == chapters()
 
 
 def test_no_link_leaves_the_book():

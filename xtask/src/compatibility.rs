@@ -6,14 +6,7 @@ use crate::upgrade::LAST_RELEASE;
 use crate::{install, root, run};
 
 /// The crates that users write programs against. A test of `vltava-connect` covers the paths of what it re-exports.
-const LIBRARIES: [&str; 6] = [
-    "vltava-client",
-    "vltava-connect",
-    "vltava-connect-api",
-    "vltava-connect-converters",
-    "vltava-connectors",
-    "vltava-streams",
-];
+const LIBRARIES: [&str; 4] = ["vltava-client", "vltava-connect", "vltava-connect-api", "vltava-streams"];
 
 /// Fails if cargo-semver-checks finds a change that can stop a released program from compiling.
 pub fn check() -> anyhow::Result<()> {

@@ -93,8 +93,6 @@ use crate::api::delegation_tokens::{
     create as create_delegation_token, describe as describe_delegation_token, expire as expire_delegation_token,
     renew as renew_delegation_token,
 };
-#[allow(deprecated, reason = "keeps the alias at its released path")]
-pub use crate::compat::Patience;
 use crate::quotas::Meter;
 use crate::shares::sessions::ShareConnection;
 use crate::workarounds::ClientSoftware;

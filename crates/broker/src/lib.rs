@@ -7,7 +7,6 @@
 pub mod api;
 mod authorizer;
 mod backup_host;
-mod compat;
 mod fetch;
 pub mod groups;
 pub mod history;

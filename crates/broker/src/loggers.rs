@@ -18,7 +18,7 @@ pub const AUTHORIZER: &str = "authorizer";
 pub(crate) const ROOT: &str = "root";
 
 const CONTROLLER: &[&str] = &["vltava_quorum"];
-const CLEANER: &[&str] = &["vltava_replica::replica_manager::cleaner", "vltava_storage::cleaner"];
+const CLEANER: &[&str] = &["vltava_replica::replica_manager::jobs::cleaner", "vltava_storage::log::cleaner"];
 const COORDINATORS: &[&str] = &["vltava_broker::shards", "vltava_broker::groups", "vltava_broker::transactions"];
 const FETCHER: &[&str] = &["vltava_replica::replica_fetcher", "vltava_replica::replica_stream"];
 const NETWORK: &[&str] = &["vltava_broker::network"];

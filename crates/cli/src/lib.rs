@@ -12,7 +12,6 @@
 
 pub mod bootstrap;
 pub mod commands;
-mod compat;
 pub mod console;
 mod error;
 mod ignored_configs;
@@ -36,5 +35,3 @@ pub mod zookeeper;
 use vltava_admin::{acl_names, failures, lookup, losses, time};
 pub use vltava_properties::{self as properties, formatted, providers};
 
-#[allow(deprecated, reason = "exports the aliases at their released paths")]
-pub use compat::{connect, people};

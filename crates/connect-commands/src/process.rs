@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use vltava_connect::rest::{Server, SetLogFilter};
 use vltava_connect::{NewConnector, Origin, Worker};
-use vltava_host::log::info;
+use tracing::info;
 
 use vltava_server::signals::Signals;
 

@@ -6,8 +6,6 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
 
-#[expect(deprecated, reason = "keeps the old names at their old path")]
-pub use crate::compat::ring::{Ring, RingObserver};
 use crate::fs::{File, FileExt as _};
 
 /// The position, the length and the memory address of a direct write are multiples of this.

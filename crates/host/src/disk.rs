@@ -32,7 +32,8 @@ pub use api::{
 
 pub use sites::SyncSite;
 
-pub(crate) use api::{allocate, drop_from_cache, space, sync_file_system};
+pub use api::sync_file_system;
+pub(crate) use api::{allocate, drop_from_cache, space};
 
 use crate::random::Generator;
 use sites::SyncSites;

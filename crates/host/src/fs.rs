@@ -22,11 +22,6 @@ pub use crate::disk::{
     read_to_string, remove_dir, remove_dir_all, remove_file, rename, symlink, write,
 };
 
-#[expect(deprecated, reason = "keeps the old names at their old paths")]
-pub use crate::compat::{
-    HAS_FILE_SYSTEM_SYNC, are_too_many_open, does_file_system_sync_report_errors, is_file_system_sync_cheap,
-    sync_file_system,
-};
 pub use access::is_open_to_others;
 pub use sync_batch::{SyncBatch, start_sync, sync_concurrently};
 
@@ -59,16 +54,6 @@ impl Directory {
         return self.file.sync_all();
         #[cfg(vltava_sim)]
         return crate::disk::sync_dir(&self.path);
-    }
-
-    /// Calls `syncfs`, which also waits for other processes' writes. Returns false if the platform lacks it.
-    #[deprecated(since = "0.1.6", note = "on FUSE it succeeds without reaching the disk; use `SyncBatch`")]
-    #[cfg_attr(vltava_sim, track_caller)]
-    pub fn sync_file_system(&self) -> io::Result<bool> {
-        #[cfg(not(vltava_sim))]
-        return crate::os::sync_file_system(&self.file);
-        #[cfg(vltava_sim)]
-        return crate::disk::sync_file_system(&self.path).map(|()| true);
     }
 }
 

@@ -12,14 +12,12 @@
 #![allow(clippy::disallowed_methods)]
 
 pub mod clock;
-mod compat;
 pub mod data_threads;
 pub mod direct_io;
 #[cfg(vltava_sim)]
 pub mod disk;
 pub mod events;
 pub mod fs;
-pub mod log;
 #[cfg(vltava_sim)]
 pub mod machine;
 pub mod memory;

@@ -7,8 +7,6 @@ use std::sync::{Arc, Mutex};
 use tokio::runtime::{Handle, RuntimeFlavor};
 pub use tokio::task::JoinHandle;
 
-#[expect(deprecated, reason = "keeps the old name at its old path")]
-pub use crate::compat::vital;
 use crate::work::{WorkTime, count};
 
 /// The maximum latency of a simulated disk, about that of a slow flush on a good SSD.

@@ -6,7 +6,6 @@
 
 pub mod balancer;
 pub mod codec;
-mod compat;
 pub mod configs;
 pub mod controller;
 pub mod delays;

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use vltava_admin_messages::events::{Record, Request};
 use vltava_admin_messages::rpc::{Failure, to_json};
-use vltava_host::log::{info, warn};
+use tracing::{info, warn};
 use vltava_host::{clock, task};
 use vltava_types::BrokerId;
 use vltava_types::event::{Category, Event, EventKind};

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use vltava_broker::config::BrokerConfig;
 use vltava_broker::controller_listener::ControllerClients;
 use vltava_broker::security::Security;
-use vltava_host::log::debug;
+use tracing::debug;
 use vltava_host::task::{self, JoinHandle};
 use vltava_kraft::LogEnd;
 use vltava_kraft::founder::Report;

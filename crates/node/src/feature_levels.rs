@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use vltava_broker::config::BrokerConfig;
-use vltava_host::log::{info, warn};
+use tracing::{info, warn};
 use vltava_host::task;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::features::{self, SupportedFeatures};

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, bail, ensure};
 use vltava_broker::config::BrokerConfig;
 use vltava_broker::security::Security;
-use vltava_host::log::info;
+use tracing::info;
 use vltava_host::{fs, random, task};
 use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::CONSUMER_OFFSETS_TOPIC;

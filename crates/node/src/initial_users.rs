@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use vltava_broker::config::BrokerConfig;
-use vltava_host::log::{error, info, warn};
+use tracing::{error, info, warn};
 use vltava_metadata::controller::security::{MAX_NAME_BYTES, check_enabled};
 use vltava_metadata::controller::{ControllerRequest, ControllerResponse};
 use vltava_metadata::{ClusterImage, scram};

@@ -55,7 +55,7 @@ use vltava_broker::lifecycle::{BrokerState, Lifecycle};
 use vltava_broker::replica_manager::ReplicaManager;
 use vltava_broker::security::Security;
 use vltava_broker::server::Server;
-use vltava_host::log::{info, warn};
+use tracing::{info, warn};
 use vltava_host::task::{JoinHandle, critical};
 use vltava_host::{net, random, task};
 use vltava_metadata::Endpoint;

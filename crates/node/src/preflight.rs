@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail, ensure};
 use vltava_broker::config::BrokerConfig;
 use vltava_host::fs;
-use vltava_host::log::{info, warn};
+use tracing::{info, warn};
 use vltava_metadata::features::SupportedFeatures;
 use vltava_storage::import::{ImportError, Stage};
 use vltava_storage::returning::ReturnStage;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
-use vltava_host::log::{error, info};
+use tracing::{error, info};
 use vltava_host::task::critical;
 use vltava_quorum::{Handle, QuorumStatus};
 

@@ -27,7 +27,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use vltava_broker::config::BrokerConfig;
 use vltava_broker::security::Security;
-use vltava_host::log::info;
+use tracing::info;
 use vltava_kraft::founder::Report;
 use vltava_kraft::returning::{check_cluster, check_logs, check_stop, configs, metadata_end, queues};
 use vltava_quorum::recovery::SurvivingLog;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use vltava_admin_messages::remedies::{Cause, Outage};
 use vltava_broker::replica_manager::{OfflineCause, ReplicaManager};
-use vltava_host::log::warn;
+use tracing::warn;
 use vltava_metadata::{ClusterImage, ElectionState, PartitionImage};
 use vltava_types::{BrokerId, TopicPartition};
 

@@ -38,14 +38,6 @@ pub enum Probe {
     Unknown,
 }
 
-/// Finds out whether a process listens where the endpoint's name leads now. It never reuses a DNS answer.
-#[deprecated(note = "a stale name can make it report a live process as dead; use `probe_process`")]
-pub async fn probe(endpoint: &Endpoint) -> Probe {
-    let probing =
-        async { probe_addresses(&net::look_up(&endpoint.host, endpoint.port).await.unwrap_or_default()).await };
-    timeout(CONNECT_TIMEOUT, probing).await.unwrap_or(Probe::Unknown)
-}
-
 /// Finds out whether a process still runs that has last answered at `last_address`. It never reuses a DNS answer.
 ///
 /// A DNS server may itself have a stale answer, and another machine may have that address by now. If the endpoint has a

@@ -15,7 +15,6 @@ pub mod backup;
 pub mod callback;
 pub mod client;
 pub mod clock;
-mod compat;
 mod connector;
 pub mod controller;
 pub mod disks;

@@ -12,8 +12,6 @@ use vltava_types::{BrokerId, ErrorCode, Offset, PartitionIndex, TimestampMs, Top
 
 use crate::CallError;
 use crate::client::{NodeChannel, unary};
-#[allow(deprecated)]
-pub use crate::compat::{Question, Standing};
 use crate::server::Routes;
 
 use messages::found::{Outcome, Standing as LagInfoMessage};

@@ -29,8 +29,6 @@ use vltava_types::{
 
 pub use self::flow::{FollowerFlow, FollowerMessage, LeaderFlow, LeaderMessage};
 use crate::client::NodeChannel;
-#[allow(deprecated)]
-pub use crate::compat::News;
 use crate::server::Routes;
 use crate::{CallError, MAX_MESSAGE_BYTES};
 

@@ -29,5 +29,3 @@ pub use validate::{
     validate_observed_if_cheap, validate_produce_format,
 };
 
-#[allow(deprecated, reason = "keeps the alias at its released path")]
-pub use crate::compat::MAX_UNFOLDED_BYTES;

@@ -5,7 +5,6 @@
 //! the remaining bytes before any allocation, and bad input returns an error.
 
 pub mod batch;
-mod compat;
 pub mod compression;
 pub mod fetch_frame;
 pub mod frame;

@@ -18,8 +18,6 @@ use vltava_storage::{Flusher, LogDir, StorageError};
 use vltava_types::TopicPartition;
 
 use crate::cold_reads::ColdReads;
-#[allow(deprecated)]
-pub use crate::compat::Room;
 use crate::events::LogDirEvent;
 pub(crate) use cleaner_space::CleanerSpace;
 

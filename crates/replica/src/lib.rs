@@ -6,7 +6,6 @@
 mod cleaner_config;
 pub mod cluster_clock;
 mod cold_reads;
-mod compat;
 pub mod controller;
 pub mod coordinator_log;
 pub mod copied_batches;

@@ -61,8 +61,6 @@ use crate::dirty_set::DirtySet;
 use crate::disk::Disk;
 use crate::partition_config::PartitionConfig;
 
-#[allow(deprecated)]
-pub use crate::compat::{Damage, LeaderNewsError, Surroundings, on_damage};
 pub use append::{Acks, AppendError, AppendOptions, Appended, ProduceError};
 pub use backup::{Cut, RefillPosition};
 pub(crate) use cleaning::AfterFailure;

@@ -12,7 +12,6 @@
 //! Start with [`LeaderState`] and [`FollowerState`].
 
 pub mod catch_up;
-mod compat;
 mod completeness;
 mod epoch_cache;
 mod fencing;
@@ -29,8 +28,6 @@ mod reachability;
 mod sequence_gaps;
 mod transaction_gate;
 
-#[allow(deprecated)]
-pub use compat::{CutOff, MAX_SIGHTING_AGE_MS, Resumption, Sighting, Sign};
 pub use completeness::{Completeness, Incomplete};
 pub use epoch_cache::{EpochCache, EpochEndOffset, EpochEntry};
 pub use fencing::{FencingError, check_leader_epoch};

@@ -27,7 +27,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 use vltava_cli::bootstrap::local_cluster::CLIENT_PROPERTIES;
 use vltava_client::{ClientError, Security};
-use vltava_host::log::{error, info, warn};
+use tracing::{error, info, warn};
 use vltava_host::{fs, task};
 
 pub use arguments::ClusterArguments;

@@ -24,7 +24,7 @@ use tokio::sync::{Semaphore, watch};
 use vltava_broker::config::{BrokerConfig, HostPort, HttpListener};
 use vltava_broker::security::console_tls;
 use vltava_console::{Body, Console};
-use vltava_host::log::{debug, info, warn};
+use tracing::{debug, info, warn};
 use vltava_host::net::TcpListener;
 use vltava_host::net::slots::Slot;
 use vltava_host::{net, task};

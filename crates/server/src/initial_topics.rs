@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use vltava_host::log::{info, warn};
+use tracing::{info, warn};
 use vltava_host::random;
 use vltava_metadata::controller::{ControllerRequest, ControllerResponse, CreateTopic, CreateTopics};
 use vltava_quorum::Handle;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use vltava_broker::config::{BrokerConfig, SchemaRegistryListener};
 use vltava_broker::lifecycle::BrokerState;
 use vltava_broker::schemas;
-use vltava_host::log::{info, warn};
+use tracing::{info, warn};
 use vltava_host::net::TcpListener;
 use vltava_host::task;
 use vltava_node::Node;

@@ -21,7 +21,7 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use tokio::sync::watch;
 use vltava_broker::config::{BrokerConfig, HostPort};
-use vltava_host::log::{info, warn};
+use tracing::{info, warn};
 use vltava_host::task;
 use vltava_quorum::Handle;
 use vltava_types::BrokerId;

@@ -1,7 +1,6 @@
 //! The simulator's command line. Runs many seeds, each in its own process, or replays one seed.
 #![allow(clippy::disallowed_methods, reason = "the driver runs on the real machine")]
 
-mod compat;
 
 use std::io::Write as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -138,7 +137,6 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let duration = Duration::from_secs_f64(arguments.minutes * 60.0);
     if let Some(rule) = &arguments.without {
-        let rule = &rule.split('+').map(compat::current_rule_name).collect::<Vec<_>>().join("+");
         let known = RULES
             .iter()
             .chain(AVAILABILITY_RULES)

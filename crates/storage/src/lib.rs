@@ -23,7 +23,6 @@
 //! Each module that must survive a crash opens with its argument: `journal`, `log_dir::loading`, `log::recovery`,
 //! `log_dir::incomplete_logs`, `log::truncation`, `log::cleaner::swap` and `log_dir::relocation`.
 
-mod compat;
 mod error;
 mod file;
 mod journal;
@@ -34,8 +33,6 @@ mod segment;
 mod set_aside;
 mod state;
 
-#[allow(deprecated)]
-pub use compat::{Rival, Throttle};
 pub use error::StorageError;
 pub use file::names::{METADATA_TOPIC_DIRECTORY, is_log_file};
 pub use file::pacer::{Job as PacedJob, Pacer};

@@ -24,9 +24,14 @@ use vltava_server::{logging, schema_registry};
 use vltava_setup::compose;
 use vltava_setup::init::{self, InitArguments};
 
+/// The abbreviated commit of this build, or `unknown` (see `build.rs`). Uncommitted changes do not show in it.
+const COMMIT: &str = env!("VLTAVA_BUILD_COMMIT");
+
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("VLTAVA_BUILD_COMMIT"), ")");
+
 /// A Kafka-compatible event streaming cluster in one binary.
 #[derive(Parser)]
-#[command(name = "vltava", version = vltava::VERSION, arg_required_else_help = true, after_help = help::kafka_tools())]
+#[command(name = "vltava", version = VERSION, arg_required_else_help = true, after_help = help::kafka_tools())]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -93,7 +98,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    vltava_node::build::set_commit(vltava::COMMIT);
+    vltava_node::build::set_commit(COMMIT);
     let _flush = logging::FlushOnDrop;
     let command_line: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
     if let Some(advice) =

@@ -267,9 +267,3 @@ impl LoginChannel for Client<'_> {
 fn is_request(first_bytes: &[u8]) -> bool {
     first_bytes.first_chunk().is_some_and(|length| u32::from_be_bytes(*length) as usize <= MAX_REQUEST_BYTES)
 }
-
-/// Closes a connection that is not from another node.
-#[deprecated(note = "use `ControllerClients`, which serves admin clients")]
-pub async fn refuse_client(_connection: Transport, first_bytes: Vec<u8>, from: SocketAddr) {
-    tracing::warn!(%from, ?first_bytes, "closed a connection that is not from another node");
-}

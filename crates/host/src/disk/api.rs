@@ -490,7 +490,7 @@ pub fn sync_dir(path: &Path) -> io::Result<()> {
 
 /// Makes everything durable on the disk that holds `path`.
 #[track_caller]
-pub(crate) fn sync_file_system(path: &Path) -> io::Result<()> {
+pub fn sync_file_system(path: &Path) -> io::Result<()> {
     let caller = Location::caller();
     at(path, |state, _| state.sync_everything(caller))
 }

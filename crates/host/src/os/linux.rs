@@ -32,11 +32,6 @@ pub fn is_transient(path: &std::path::Path) -> bool {
     rustix::fs::statfs(path).is_ok_and(|status| MAGIC_NUMBERS.contains(&status.f_type.into()))
 }
 
-pub fn sync_file_system(directory: &File) -> io::Result<bool> {
-    rustix::fs::syncfs(directory)?;
-    Ok(true)
-}
-
 /// Linux has no call that writes a file's metadata without also flushing the drive.
 pub fn write_to_drive(file: &File) -> io::Result<()> {
     file.sync_all()

@@ -34,11 +34,6 @@ pub fn allocate(mut file: &File, bytes: u64) -> io::Result<()> {
     file.sync_data()
 }
 
-/// POSIX `sync` may return before the data is on disk, so the caller must flush each file.
-pub fn sync_file_system(_directory: &File) -> io::Result<bool> {
-    Ok(false)
-}
-
 /// A plain `fsync`. On macOS it leaves the data in the drive's cache, whereas [`File::sync_all`] is `F_FULLFSYNC`.
 pub fn write_to_drive(file: &File) -> io::Result<()> {
     Ok(rustix::io::retry_on_intr(|| rustix::fs::fsync(file))?)

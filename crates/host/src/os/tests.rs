@@ -92,7 +92,6 @@ fn the_fallback_reads_up_to_the_end_of_the_file() {
 
 #[test]
 fn the_fallback_never_claims_to_have_synced_a_file_system() {
-    assert!(!super::portable::sync_file_system(&unlinked_file(b"")).unwrap());
     assert_eq!(super::portable::dirty_bytes(), None);
     assert_eq!(super::portable::mount_id("/".as_ref()), None);
     assert!(!super::portable::is_transient("/".as_ref()));

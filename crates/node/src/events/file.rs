@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use vltava_admin_messages::rpc::to_json;
 use vltava_host::fs;
-use vltava_host::log::info;
+use tracing::info;
 
 use super::history::{Entry, History, Snapshot};
 

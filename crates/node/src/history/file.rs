@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use vltava_history::Store;
 use vltava_history::file::{self, Pass};
 use vltava_host::fs;
-use vltava_host::log::info;
+use tracing::info;
 
 use crate::events::check_free_space;
 

@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use futures::future::try_join_all;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use tokio::sync::Semaphore;
-use vltava_host::log::warn;
+use tracing::warn;
 use vltava_kraft::comparison::{KeyComparison, Lack, Lacks, MAX_PAGE_ENTRIES, MAX_REPLICAS, Replicas, Summary};
 use vltava_kraft::{Converted, Unsupported};
 use vltava_peer::import::{Answer, Question};

@@ -12,7 +12,7 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 use vltava_broker::config::BrokerConfig;
 use vltava_broker::security::Security;
-use vltava_host::log::warn;
+use tracing::warn;
 use vltava_host::task;
 use vltava_metadata::Endpoint;
 use vltava_peer::client::FIRST_CALL_TIMEOUT;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use vltava_broker::config::{BrokerConfig, HostPort};
 use vltava_host::fs;
-use vltava_host::log::warn;
+use tracing::warn;
 use vltava_kraft::returning::LogRecord;
 use vltava_kraft::{Adjustment, Converted, InternalLog, KafkaMetadata, LogEnd, Options, Replay, Unsupported};
 use vltava_storage::import::{Contents, Gap, GapKind, KafkaDirectory, KafkaLock, KafkaLog, Stage};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
-use vltava_host::log::info;
+use tracing::info;
 use vltava_host::{clock, random};
 use vltava_kraft::founder::{self, Wait};
 use vltava_kraft::returning::{Findings, Node, Refusal, Release, Stopped, restated_for_other_replicas};

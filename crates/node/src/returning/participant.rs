@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use vltava_broker::security::Security;
 use vltava_host::fs;
-use vltava_host::log::info;
+use tracing::info;
 use vltava_kraft::returning::queues::QueueRecords;
 use vltava_kraft::returning::{Append, Findings, LOG_STARTS_FILE, Log, Node, Refusal, Release, metadata_end, settings};
 use vltava_metadata::controller::CONSUMER_OFFSETS_TOPIC;

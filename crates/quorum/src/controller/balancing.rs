@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tokio::sync::{Semaphore, mpsc, oneshot};
-use vltava_host::log::{info, warn};
+use tracing::{info, warn};
 use vltava_host::task;
 use vltava_metadata::balancer::{BalancerRecord, BalancerReply, Survey};
 use vltava_metadata::controller::{ControllerError, ControllerResponse};

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use openraft::raft::TransferLeaderRequest;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
-use vltava_host::log::{debug, info};
+use tracing::{debug, info};
 use vltava_metadata::Endpoint;
 use vltava_peer::CallError;
 use vltava_peer::controller::{ControllerReply, Session};

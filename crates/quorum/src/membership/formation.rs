@@ -23,7 +23,7 @@ use futures::future::join_all;
 use openraft::ServerState;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
-use vltava_host::log::{error, info};
+use tracing::{error, info};
 use vltava_host::random;
 use vltava_metadata::Endpoint;
 use vltava_peer::raft::{JoinRequest, RaftClient};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::sleep;
-use vltava_host::log::warn;
+use tracing::warn;
 use vltava_metadata::ClusterImage;
 use vltava_types::BrokerId;
 

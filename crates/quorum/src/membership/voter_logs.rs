@@ -20,7 +20,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
-use vltava_host::log::warn;
+use tracing::warn;
 use vltava_metadata::ClusterImage;
 use vltava_peer::raft::DurableCommitResponse;
 use vltava_types::{DirectoryId, mutation};

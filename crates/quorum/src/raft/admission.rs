@@ -8,7 +8,7 @@ use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use vltava_host::log::error;
+use tracing::error;
 use vltava_metadata::ClusterImage;
 use vltava_peer::CallError;
 use vltava_peer::raft::Envelope;

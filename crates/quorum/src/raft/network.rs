@@ -17,7 +17,7 @@ use openraft::raft::{
 };
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use vltava_host::log::warn;
+use tracing::warn;
 use vltava_metadata::Endpoint;
 use vltava_peer::CallError;
 use vltava_peer::client::FIRST_CALL_TIMEOUT;

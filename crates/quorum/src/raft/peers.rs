@@ -17,7 +17,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::sleep;
-use vltava_host::log::info;
+use tracing::info;
 use vltava_host::net;
 use vltava_metadata::Endpoint;
 use vltava_peer::client::{FIRST_CALL_TIMEOUT, NodeAddress};

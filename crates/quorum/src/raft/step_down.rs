@@ -8,7 +8,7 @@ use std::time::Duration;
 use openraft::ServerState;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
-use vltava_host::log::warn;
+use tracing::warn;
 
 use super::metrics;
 use super::role_state::RoleState;

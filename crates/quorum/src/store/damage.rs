@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tokio::time::sleep;
-use vltava_host::log::{error, warn};
+use tracing::{error, warn};
 use vltava_host::{fs, task};
 use vltava_metadata::Endpoint;
 use vltava_peer::raft::DescribeResponse;

@@ -42,7 +42,7 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Duration, Instant, sleep, timeout};
-use vltava_host::log::{error, info, warn};
+use tracing::{error, info, warn};
 use vltava_host::{clock, fs, task};
 use vltava_protocol::batch::{self, BatchBuilder};
 use vltava_storage::{Log, LogConfig, LogOptions, ReadLimits, StorageError};

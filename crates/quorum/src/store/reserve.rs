@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::time::{Duration, Instant};
-use vltava_host::log::warn;
+use tracing::warn;
 use vltava_host::{fs, task};
 use vltava_storage::StorageError;
 

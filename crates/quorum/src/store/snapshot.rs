@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use parking_lot::Mutex;
 use vltava_host::fs;
-use vltava_host::log::error;
+use tracing::error;
 
 use crate::raft::encoding::{decode_snapshot_meta, encode_snapshot_meta};
 use crate::raft::types::{SnapshotMeta, term_of};

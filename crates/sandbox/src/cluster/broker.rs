@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use rustix::process::Signal;
 use tokio::process::{Child, Command};
 use vltava_host::fs;
-use vltava_host::log::{info, warn};
+use tracing::{info, warn};
 
 use super::{Plan, registry};
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{bail, ensure};
 use vltava_cli::bootstrap::local_cluster::{CLIENT_PROPERTIES, LocalCluster, SECRETS, broker_directory};
 use vltava_host::fs;
-use vltava_host::log::warn;
+use tracing::warn;
 
 use crate::cluster::ClusterArguments;
 

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::ops::Range;
 
 use anyhow::{Context as _, bail};
-use vltava_host::log::warn;
+use tracing::warn;
 use vltava_host::{net, random};
 
 use crate::cluster::ClusterArguments;

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use vltava_cli::bootstrap::local_cluster::{CLIENT_PROPERTIES, SECRETS};
 use vltava_cli::settings_file::{read_settings, write_private};
 use vltava_client::Security;
-use vltava_host::log::info;
+use tracing::info;
 use vltava_host::{clock, fs};
 use vltava_security::tls::{Acceptor, CertificateAuthority};
 use vltava_setup::password;

@@ -10,7 +10,7 @@ use hyper::header::{AUTHORIZATION, HOST};
 use hyper::http::uri::Authority;
 use subtle::ConstantTimeEq as _;
 use vltava_broker::config::{BrokerConfig, HostPort};
-use vltava_host::log::warn;
+use tracing::warn;
 use vltava_host::task;
 use vltava_node::Audience;
 use vltava_properties::text_file::{self, ReadError};

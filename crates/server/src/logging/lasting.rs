@@ -20,7 +20,7 @@ use tracing::callsite::Identifier;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer};
-use vltava_host::log::info;
+use tracing::info;
 
 /// Further conditions are logged each time.
 const MAX_CONDITIONS: usize = 10_000;

@@ -8,7 +8,7 @@ use tracing::Level;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::{EnvFilter, Registry, reload};
 use vltava_broker::loggers::{AUTHORIZER, LogFilter, REQUESTS};
-use vltava_host::log::error;
+use tracing::error;
 use vltava_security::AUDIT;
 
 type Changes = BTreeMap<&'static str, Level>;

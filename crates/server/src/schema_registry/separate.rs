@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use vltava_host::log::{info, warn};
+use tracing::{info, warn};
 use vltava_host::task;
 use vltava_registry::{Host as _, Listener, LogError, Registry};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
-use vltava_host::log::debug;
+use tracing::debug;
 use vltava_metadata::controller::{ControllerRequest, ControllerResponse, VoterChange};
 use vltava_quorum::Handle;
 use vltava_types::{BrokerId, DirectoryId};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use vltava_broker::config::HostPort;
-use vltava_host::log::{debug, error, info};
+use tracing::{debug, error, info};
 use vltava_metadata::ClusterImage;
 use vltava_types::BrokerId;
 

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 use vltava_broker::config::{BrokerConfig, HostPort};
 use vltava_broker::security::Security;
-use vltava_host::log::{info, warn};
+use tracing::{info, warn};
 use vltava_host::task;
 use vltava_metadata::Endpoint;
 use vltava_peer::raft::{DescribeResponse, RaftClient};

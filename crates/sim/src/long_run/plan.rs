@@ -443,12 +443,6 @@ impl Plan {
             || (topic.replication_factor == 1 && !self.steps.iter().any(moves_it))
     }
 
-    #[must_use]
-    #[deprecated(note = "renamed to `has_only_planned_elections`")]
-    pub fn has_one_leader(&self, topic: &TopicPlan) -> bool {
-        self.has_only_planned_elections(topic)
-    }
-
     /// The topic of this name, if the plan has it.
     #[must_use]
     pub fn topic(&self, name: &str) -> Option<&TopicPlan> {

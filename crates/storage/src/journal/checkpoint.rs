@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use vltava_host::log::error;
+use tracing::error;
 use vltava_host::{fs, task};
 
 use super::Journal;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use vltava_host::log::info;
+use tracing::info;
 
 /// The shortest time between two progress messages.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use vltava_host::fs;
-use vltava_host::log::warn;
+use tracing::warn;
 use vltava_types::{Offset, TimestampMs};
 
 use crate::error::{AtPath, ignore_if_full};

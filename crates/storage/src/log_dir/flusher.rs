@@ -24,7 +24,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
-use vltava_host::log::error;
+use tracing::error;
 use vltava_host::thread::{self, Condvar};
 use vltava_host::{data_threads, task};
 use vltava_types::mutation;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use vltava_host::log::{error, warn};
+use tracing::{error, warn};
 use vltava_host::{random, task};
 use vltava_types::{DirectoryId, Uuid};
 

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 use vltava_host::fs;
-use vltava_host::log::warn;
+use tracing::warn;
 use vltava_types::{Offset, PartitionIndex};
 
 use crate::error::AtPath;

@@ -34,8 +34,8 @@ fn the_files_of_connect_have_no_import_cycle() {
 /// An item counts for the folder that defines it, also if it is imported from the crate's root.
 #[test]
 fn each_folder_of_storage_uses_only_those_below_it() {
-    const BOTTOM_UP: [&str; 10] =
-        ["error", "file", "state", "segment", "set_aside", "journal", "log", "log_dir", "offline", "compat"];
+    const BOTTOM_UP: [&str; 9] =
+        ["error", "file", "state", "segment", "set_aside", "journal", "log", "log_dir", "offline"];
     let layer = |module: &ItemPath| match module.first() {
         Some(folder) => BOTTOM_UP.iter().position(|name| name == folder).expect("each folder has a layer"),
         None => BOTTOM_UP.len(),

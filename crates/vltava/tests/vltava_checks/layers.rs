@@ -54,10 +54,7 @@ fn declared() -> Layers {
 fn crates_depend_only_on_what_the_layer_table_allows() {
     let root = workspace::root();
     let documented = documented(root);
-    let mut declared = declared();
-    for alias in ["admin-rpc", "mirror-admin", "remote-admin"] {
-        assert_eq!(declared.remove(alias), Some(["admin".to_owned()].into()), "{alias} only re-exports admin");
-    }
+    let declared = declared();
     assert_eq!(
         documented.keys().collect::<Vec<_>>(),
         declared.keys().collect::<Vec<_>>(),

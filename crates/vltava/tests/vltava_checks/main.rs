@@ -2,7 +2,6 @@
 
 mod imports;
 mod layers;
-mod log_targets;
 mod metrics;
 mod rules;
 mod stopping;

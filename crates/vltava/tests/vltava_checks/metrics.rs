@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
-use vltava::node::{Node, metrics};
+use vltava_node::{Node, metrics};
 use vltava_broker::config::BrokerConfig;
 use vltava_client::{Client, Connection, Options, Security, Settings};
 

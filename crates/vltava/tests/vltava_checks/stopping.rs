@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use tokio::time::sleep;
-use vltava::node::{Node, NodeView, metrics};
+use vltava_node::{Node, NodeView, metrics};
 use vltava_broker::config::BrokerConfig;
 
 /// Without a controller listener, other nodes reach this one on its client port.

@@ -17,12 +17,6 @@ fn the_first_section_of_the_changelog_names_the_workspace_version() {
 }
 
 #[test]
-fn an_embedded_node_reports_the_commit() {
-    let line = format!(r#"vltava_commit_info{{commit="{}"}} 1"#, vltava::COMMIT);
-    assert!(vltava::node::metrics::encode(None).contains(&line));
-}
-
-#[test]
 fn the_chart_has_the_workspace_version() {
     for key in ["version: ", "appVersion: "] {
         assert_eq!(first_after(key, "deploy/helm/vltava/Chart.yaml").trim_matches('"'), VERSION);

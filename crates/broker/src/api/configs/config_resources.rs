@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use tokio::time::{Duration, Instant};
 use vltava_acl::{self as acl, Operation, Resource};
-use vltava_host::log::warn;
+use tracing::warn;
 use vltava_metadata::configs::{Configs, Ignored};
 use vltava_metadata::controller::{
     AlterConfigs, ConfigOperation, ControllerError, ControllerRequest, ControllerResponse, check_topic_operations,

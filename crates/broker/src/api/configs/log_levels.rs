@@ -1,7 +1,7 @@
 //! IncrementalAlterConfigs for the loggers of this broker. The controller takes no part in it.
 
 use tracing::Level;
-use vltava_host::log::warn;
+use tracing::warn;
 use vltava_metadata::controller::{ConfigOperation, ControllerError};
 use vltava_types::ErrorCode;
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::Instant;
-use vltava_host::log::warn;
+use tracing::warn;
 use vltava_host::task;
 use vltava_metadata::controller::ControllerError;
 use vltava_protocol::frame::{Footprint, Header, MAX_ENTRIES, MeasuredBody};

@@ -1,7 +1,7 @@
 //! Controller timeouts, and the conversion of controller and handler errors to response fields.
 
 use tokio::time::{Duration, Instant};
-use vltava_host::log::error;
+use tracing::error;
 use vltava_metadata::controller::{ControllerError, ControllerRequest, ControllerResponse};
 use vltava_protocol::messages::StrBytes;
 use vltava_types::ErrorCode;

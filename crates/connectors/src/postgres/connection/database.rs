@@ -6,7 +6,7 @@ use anyhow::{Context as _, bail};
 use tokio_postgres::Client;
 use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
 use vltava_connect_api::{Config, ConfigError};
-use vltava_host::log::warn;
+use tracing::warn;
 use vltava_host::task;
 
 use super::Connection;

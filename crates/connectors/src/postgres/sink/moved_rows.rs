@@ -15,7 +15,7 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type as Sql;
 use vltava_connect_api::change_event::Envelope;
 use vltava_connect_api::{Kind, Record, Setting, Value};
-use vltava_host::log::warn;
+use tracing::warn;
 
 use super::parameters::Parameter;
 use crate::postgres::connection::{Connection, untyped};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tokio_postgres::Client;
-use vltava_host::log::warn;
+use tracing::warn;
 
 use super::table::Table;
 

@@ -6,7 +6,7 @@ use anyhow::ensure;
 use serde_json::json;
 use tokio_postgres::{Client, Row};
 use vltava_connect_api::{Config, ConfigError, Offsets, SourceBatch};
-use vltava_host::log::warn;
+use tracing::warn;
 use vltava_pattern::Pattern;
 
 use super::exclusions::{Exclusions, Listed};

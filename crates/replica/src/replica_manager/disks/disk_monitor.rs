@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Duration, Instant};
 use vltava_host::events::emit;
-use vltava_host::log::{info, warn};
+use tracing::{info, warn};
 use vltava_metadata::{ClusterImage, Endpoint};
 use vltava_peer::Plane;
 use vltava_peer::client::{NodeAddress, NodeChannel};

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use tokio::time::{Duration, Instant};
-use vltava_host::log::debug;
+use tracing::debug;
 use vltava_host::{fs, task};
 use vltava_replication::FlushTimes;
 

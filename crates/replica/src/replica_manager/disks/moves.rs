@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::sleep;
-use vltava_host::log::{error, info};
+use tracing::{error, info};
 use vltava_host::task;
 use vltava_storage::{Copied, FutureLog};
 use vltava_types::{ErrorCode, TopicPartition};

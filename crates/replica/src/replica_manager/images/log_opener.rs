@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use vltava_host::log::{error, info, warn};
+use tracing::{error, info, warn};
 use vltava_host::{fs, task};
 use vltava_metadata::balancer::{CORDONED_LOG_DIRS, Settings};
 use vltava_metadata::{ClusterImage, ElectionState};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use vltava_host::log::{error, info, warn};
+use tracing::{error, info, warn};
 use vltava_host::{clock, task};
 use vltava_storage::{Log, PartitionName, Removal, StorageError};
 

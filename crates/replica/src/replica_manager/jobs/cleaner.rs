@@ -15,7 +15,7 @@ use futures::FutureExt as _;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
-use vltava_host::log::error;
+use tracing::error;
 use vltava_host::schedule::Job;
 use vltava_host::task::JoinHandle;
 use vltava_host::{clock, task};

@@ -8,7 +8,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
-use vltava_host::log::{info, warn};
+use tracing::{info, warn};
 use vltava_metadata::Endpoint;
 use vltava_peer::client::{FIRST_CALL_TIMEOUT, NodeAddress};
 use vltava_types::BrokerId;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tokio::sync::watch;
-use vltava_host::log::error;
+use tracing::error;
 use vltava_host::{clock, events, task};
 use vltava_metadata::ClusterImage;
 use vltava_replication::Durability;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::time::{Duration, Instant};
 use vltava_host::events::emit;
-use vltava_host::log::{debug, warn};
+use tracing::{debug, warn};
 use vltava_metadata::controller::ControllerResponse;
 use vltava_metadata::features::CONTROLLER_VERSION;
 use vltava_replication::IsrProposal;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use tokio::time::{Duration, Instant, sleep};
-use vltava_host::log::warn;
+use tracing::warn;
 use vltava_replication::Succession;
 use vltava_types::{BrokerId, TopicPartition};
 

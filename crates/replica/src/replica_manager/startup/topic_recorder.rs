@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
-use vltava_host::log::warn;
+use tracing::warn;
 use vltava_host::task;
 use vltava_metadata::ClusterImage;
 use vltava_storage::{HostedTopics, LogDir};

@@ -118,8 +118,7 @@ impl Files {
                 None => fs::create_dir(root.join(path)).unwrap(),
             }
         }
-        #[expect(deprecated, reason = "the simulated disk honours it")]
-        fs::sync_file_system(root.parent().unwrap()).unwrap();
+        vltava_host::disk::sync_file_system(root.parent().unwrap()).unwrap();
     }
 
     pub fn damaged(&self, kind: &str, damage: Damage, backup: &Self) -> Self {

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use vltava_host::fs;
-use vltava_host::log::debug;
+use tracing::debug;
 
 use crate::StorageError;
 use crate::error::AtPath;

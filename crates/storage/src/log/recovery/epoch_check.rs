@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use vltava_host::log::warn;
+use tracing::warn;
 use vltava_replication::EpochCache;
 use vltava_types::Offset;
 

@@ -4,7 +4,7 @@
 //! epochs. Batch headers are complete, but the CRC does not cover their epoch field. Recovery compares the two, and
 //! repairs a header that contradicts the checkpoint.
 
-use vltava_host::log::warn;
+use tracing::warn;
 use vltava_protocol::batch::BatchHeader;
 use vltava_replication::{EpochCache, EpochEntry};
 use vltava_types::{LeaderEpoch, Offset};

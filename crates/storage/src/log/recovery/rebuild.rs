@@ -11,7 +11,7 @@
 //!   the whole segment.
 //! - An offset index entry below the recovery point is written only after the time index up to it has been synced.
 
-use vltava_host::log::warn;
+use tracing::warn;
 use vltava_protocol::batch::BatchHeader;
 use vltava_types::Offset;
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use vltava_host::log::warn;
+use tracing::warn;
 use vltava_types::Offset;
 
 use super::producers::{LoadedProducers, VerifiedBatches, load_producers};

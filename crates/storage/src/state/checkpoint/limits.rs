@@ -10,7 +10,7 @@
 use std::path::PathBuf;
 
 use vltava_host::fs;
-use vltava_host::log::error;
+use tracing::error;
 use vltava_types::Uuid;
 
 use super::{OffsetCheckpoint, Offsets, parse, print};

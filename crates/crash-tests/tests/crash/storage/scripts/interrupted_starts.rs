@@ -179,8 +179,7 @@ fn stopped_broker(seed: u64, stop: Stop, state: State) -> (SimDisk, Vec<PathBuf>
         paths.push("/disk/new".into());
     }
     // Otherwise a power loss during the start would damage the logs further.
-    #[expect(deprecated, reason = "the simulated disk honours it")]
-    fs::sync_file_system(Path::new("/disk")).expect("synced");
+    vltava_host::disk::sync_file_system(Path::new("/disk")).expect("synced");
     (disk, paths)
 }
 

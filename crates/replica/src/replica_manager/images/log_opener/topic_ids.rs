@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use vltava_host::log::{error, warn};
+use tracing::{error, warn};
 use vltava_metadata::ClusterImage;
 use vltava_replication::LogOffsets;
 use vltava_replication::integrity::{LogView, ReplicaIntegrity};

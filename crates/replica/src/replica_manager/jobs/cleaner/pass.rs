@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use tokio::time::Instant;
-use vltava_host::log::{debug, error, info};
+use tracing::{debug, error, info};
 use vltava_host::{clock, task};
 use vltava_storage::{CleaningError, CleaningPass, CleaningStats, CleaningStep, PacedJob};
 
