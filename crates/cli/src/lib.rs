@@ -34,4 +34,3 @@ pub mod zookeeper;
 
 use vltava_admin::{acl_names, failures, lookup, losses, time};
 pub use vltava_properties::{self as properties, formatted, providers};
-

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use tracing::info;
 use vltava_connect::rest::{Server, SetLogFilter};
 use vltava_connect::{NewConnector, Origin, Worker};
-use tracing::info;
 
 use vltava_server::signals::Signals;
 

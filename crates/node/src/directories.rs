@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
-use vltava_broker::config::BrokerConfig;
 use tracing::{error, warn};
+use vltava_broker::config::BrokerConfig;
 use vltava_host::{random, task};
 use vltava_storage::{LoadProgress, LogDir, LogManager, MetaProperties, Survey};
 use vltava_types::DirectoryId;

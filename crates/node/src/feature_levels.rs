@@ -8,8 +8,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::sync::watch;
-use vltava_broker::config::BrokerConfig;
 use tracing::{info, warn};
+use vltava_broker::config::BrokerConfig;
 use vltava_host::task;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::features::{self, SupportedFeatures};

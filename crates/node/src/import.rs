@@ -22,9 +22,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
+use tracing::info;
 use vltava_broker::config::BrokerConfig;
 use vltava_broker::security::Security;
-use tracing::info;
 use vltava_host::{fs, random, task};
 use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::CONSUMER_OFFSETS_TOPIC;

@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
+use tracing::{info, warn};
 use vltava_broker::config::BrokerConfig;
 use vltava_host::fs;
-use tracing::{info, warn};
 use vltava_metadata::features::SupportedFeatures;
 use vltava_storage::import::{ImportError, Stage};
 use vltava_storage::returning::ReturnStage;

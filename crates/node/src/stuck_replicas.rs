@@ -6,9 +6,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::sync::watch;
+use tracing::warn;
 use vltava_admin_messages::remedies::{Cause, Outage};
 use vltava_broker::replica_manager::{OfflineCause, ReplicaManager};
-use tracing::warn;
 use vltava_metadata::{ClusterImage, ElectionState, PartitionImage};
 use vltava_types::{BrokerId, TopicPartition};
 

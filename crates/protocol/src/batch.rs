@@ -28,4 +28,3 @@ pub use validate::{
     ValidatedBatch, ValidationRules, validate, validate_and_measure_if_cheap, validate_if_cheap, validate_observed,
     validate_observed_if_cheap, validate_produce_format,
 };
-

@@ -25,9 +25,9 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use serde_json::{Value, json};
 use tokio::time::Instant;
+use tracing::{error, info, warn};
 use vltava_cli::bootstrap::local_cluster::CLIENT_PROPERTIES;
 use vltava_client::{ClientError, Security};
-use tracing::{error, info, warn};
 use vltava_host::{fs, task};
 
 pub use arguments::ClusterArguments;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use tokio::process::Command;
-use vltava_broker::config::{BrokerConfig, SecurityProtocol};
 use tracing::{info, warn};
+use vltava_broker::config::{BrokerConfig, SecurityProtocol};
 use vltava_types::{Backoff, HostPort};
 
 pub const VARIABLE: &str = "VLTAVA_APPLY";

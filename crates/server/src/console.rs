@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use anyhow::{anyhow, ensure};
+use tracing::info;
 use vltava_broker::config::{BrokerConfig, HostPort};
 use vltava_console::{Access, Config, Console, Hosts, Listener, RegistryAccess};
-use tracing::info;
 
 const CONNECT_URL: &str = "vltava.console.connect.url";
 const LISTENER_NAME: &str = "vltava.console.listener.name";

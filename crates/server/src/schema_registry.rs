@@ -10,10 +10,10 @@ pub mod separate;
 
 use std::sync::Arc;
 
+use tracing::{info, warn};
 use vltava_broker::config::{BrokerConfig, SchemaRegistryListener};
 use vltava_broker::lifecycle::BrokerState;
 use vltava_broker::schemas;
-use tracing::{info, warn};
 use vltava_host::net::TcpListener;
 use vltava_host::task;
 use vltava_node::Node;

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use tokio::sync::watch;
-use vltava_broker::config::{BrokerConfig, Durability};
 use tracing::{info, warn};
+use vltava_broker::config::{BrokerConfig, Durability};
 use vltava_host::{data_threads, task};
 use vltava_metadata::controller::CreateTopic;
 use vltava_node::{Node, events, import};

@@ -20,8 +20,8 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use tokio::sync::watch;
-use vltava_broker::config::{BrokerConfig, HostPort};
 use tracing::{info, warn};
+use vltava_broker::config::{BrokerConfig, HostPort};
 use vltava_host::task;
 use vltava_quorum::Handle;
 use vltava_types::BrokerId;

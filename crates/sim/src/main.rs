@@ -1,7 +1,6 @@
 //! The simulator's command line. Runs many seeds, each in its own process, or replays one seed.
 #![allow(clippy::disallowed_methods, reason = "the driver runs on the real machine")]
 
-
 use std::io::Write as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::{Command, ExitCode};

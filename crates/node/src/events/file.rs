@@ -8,9 +8,9 @@ use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use tracing::info;
 use vltava_admin_messages::rpc::to_json;
 use vltava_host::fs;
-use tracing::info;
 
 use super::history::{Entry, History, Snapshot};
 

@@ -7,10 +7,10 @@ use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
+use tracing::info;
 use vltava_history::Store;
 use vltava_history::file::{self, Pass};
 use vltava_host::fs;
-use tracing::info;
 
 use crate::events::check_free_space;
 

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::time::{Instant, sleep, timeout};
-use vltava_broker::security::Security;
 use tracing::info;
+use vltava_broker::security::Security;
 use vltava_kraft::founder::{self, Report};
 use vltava_kraft::queue_progress::Append;
 use vltava_metadata::Endpoint;

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use parking_lot::Mutex;
-use vltava_host::fs;
 use tracing::error;
+use vltava_host::fs;
 
 use crate::raft::encoding::{decode_snapshot_meta, encode_snapshot_meta};
 use crate::raft::types::{SnapshotMeta, term_of};

@@ -6,8 +6,8 @@ use std::process::{ExitStatus, Stdio};
 use anyhow::Context as _;
 use rustix::process::Signal;
 use tokio::process::{Child, Command};
-use vltava_host::fs;
 use tracing::{info, warn};
+use vltava_host::fs;
 
 use super::{Plan, registry};
 

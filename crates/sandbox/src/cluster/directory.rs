@@ -4,9 +4,9 @@
 use std::path::Path;
 
 use anyhow::{bail, ensure};
+use tracing::warn;
 use vltava_cli::bootstrap::local_cluster::{CLIENT_PROPERTIES, LocalCluster, SECRETS, broker_directory};
 use vltava_host::fs;
-use tracing::warn;
 
 use crate::cluster::ClusterArguments;
 

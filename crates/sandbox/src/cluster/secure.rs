@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
+use tracing::info;
 use vltava_cli::bootstrap::local_cluster::{CLIENT_PROPERTIES, SECRETS};
 use vltava_cli::settings_file::{read_settings, write_private};
 use vltava_client::Security;
-use tracing::info;
 use vltava_host::{clock, fs};
 use vltava_security::tls::{Acceptor, CertificateAuthority};
 use vltava_setup::password;

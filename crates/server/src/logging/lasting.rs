@@ -18,9 +18,9 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::callsite::Identifier;
 use tracing::field::{Field, Visit};
+use tracing::info;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer};
-use tracing::info;
 
 /// Further conditions are logged each time.
 const MAX_CONDITIONS: usize = 10_000;

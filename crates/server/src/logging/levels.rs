@@ -5,10 +5,10 @@ use std::fmt::Write as _;
 
 use parking_lot::Mutex;
 use tracing::Level;
+use tracing::error;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::{EnvFilter, Registry, reload};
 use vltava_broker::loggers::{AUTHORIZER, LogFilter, REQUESTS};
-use tracing::error;
 use vltava_security::AUDIT;
 
 type Changes = BTreeMap<&'static str, Level>;

@@ -12,8 +12,8 @@ use std::time::Duration;
 use anyhow::anyhow;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};
-use vltava_broker::config::{BrokerConfig, HostPort};
 use tracing::warn;
+use vltava_broker::config::{BrokerConfig, HostPort};
 use vltava_host::{fs, task};
 
 const TIMEOUT: Duration = Duration::from_secs(5);

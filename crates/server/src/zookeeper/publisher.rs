@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
-use vltava_broker::config::HostPort;
 use tracing::{debug, error, info};
+use vltava_broker::config::HostPort;
 use vltava_metadata::ClusterImage;
 use vltava_types::BrokerId;
 

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use vltava_host::fs;
 use tracing::warn;
+use vltava_host::fs;
 use vltava_types::{Offset, TimestampMs};
 
 use crate::error::{AtPath, ignore_if_full};

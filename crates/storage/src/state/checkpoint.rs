@@ -14,8 +14,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
-use vltava_host::fs;
 use tracing::warn;
+use vltava_host::fs;
 use vltava_types::{Offset, PartitionIndex};
 
 use crate::error::AtPath;

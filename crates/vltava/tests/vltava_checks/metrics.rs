@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
-use vltava_node::{Node, metrics};
 use vltava_broker::config::BrokerConfig;
 use vltava_client::{Client, Connection, Options, Security, Settings};
+use vltava_node::{Node, metrics};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_metric_is_documented_and_every_documented_metric_is_published() {

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use tokio::time::sleep;
-use vltava_node::{Node, NodeView, metrics};
 use vltava_broker::config::BrokerConfig;
+use vltava_node::{Node, NodeView, metrics};
 
 /// Without a controller listener, other nodes reach this one on its client port.
 #[tokio::test(flavor = "multi_thread")]

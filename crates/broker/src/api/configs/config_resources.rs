@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use tokio::time::{Duration, Instant};
-use vltava_acl::{self as acl, Operation, Resource};
 use tracing::warn;
+use vltava_acl::{self as acl, Operation, Resource};
 use vltava_metadata::configs::{Configs, Ignored};
 use vltava_metadata::controller::{
     AlterConfigs, ConfigOperation, ControllerError, ControllerRequest, ControllerResponse, check_topic_operations,

@@ -5,8 +5,8 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use tokio_postgres::Client;
 use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
-use vltava_connect_api::{Config, ConfigError};
 use tracing::warn;
+use vltava_connect_api::{Config, ConfigError};
 use vltava_host::task;
 
 use super::Connection;

@@ -13,9 +13,9 @@ use anyhow::Context as _;
 use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type as Sql;
+use tracing::warn;
 use vltava_connect_api::change_event::Envelope;
 use vltava_connect_api::{Kind, Record, Setting, Value};
-use tracing::warn;
 
 use super::parameters::Parameter;
 use crate::postgres::connection::{Connection, untyped};

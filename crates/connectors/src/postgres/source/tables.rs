@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use anyhow::ensure;
 use serde_json::json;
 use tokio_postgres::{Client, Row};
-use vltava_connect_api::{Config, ConfigError, Offsets, SourceBatch};
 use tracing::warn;
+use vltava_connect_api::{Config, ConfigError, Offsets, SourceBatch};
 use vltava_pattern::Pattern;
 
 use super::exclusions::{Exclusions, Listed};

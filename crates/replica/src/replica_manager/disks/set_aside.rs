@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use vltava_host::fs;
 use tracing::{debug, warn};
+use vltava_host::fs;
 use vltava_metadata::{ClusterImage, ElectionState, PartitionImage};
 use vltava_protocol::batch::BatchHeader;
 use vltava_storage::{Redundancy, Salvage, SetAsideItem, SetAsideLimits, SetAsideReason, SetAsideStore, StorageError};

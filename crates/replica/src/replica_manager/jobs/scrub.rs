@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
-use vltava_config::BrokerConfig;
 use tracing::info;
+use vltava_config::BrokerConfig;
 use vltava_host::schedule::Scheduler;
 use vltava_host::{clock, task};
 use vltava_metadata::ClusterImage;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::time::{Duration, Instant};
-use vltava_host::events::emit;
 use tracing::{debug, warn};
+use vltava_host::events::emit;
 use vltava_metadata::controller::ControllerResponse;
 use vltava_metadata::features::CONTROLLER_VERSION;
 use vltava_replication::IsrProposal;

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use vltava_host::clock;
 use tracing::{error, info, warn};
+use vltava_host::clock;
 use vltava_host::task::{self, JoinHandle};
 use vltava_storage::{
     LoadFailure, LoadedLog, LogDir, LogManager, PartitionName, RecoveryReport, SetAsideReason, StorageError, is_newer,

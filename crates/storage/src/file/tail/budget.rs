@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use vltava_host::fs;
 use tracing::debug;
+use vltava_host::fs;
 
 use crate::StorageError;
 use crate::error::AtPath;

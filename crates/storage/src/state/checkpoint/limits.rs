@@ -9,8 +9,8 @@
 
 use std::path::PathBuf;
 
-use vltava_host::fs;
 use tracing::error;
+use vltava_host::fs;
 use vltava_types::Uuid;
 
 use super::{OffsetCheckpoint, Offsets, parse, print};
