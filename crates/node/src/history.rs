@@ -50,12 +50,12 @@ impl History {
     pub async fn sample_periodically(self: Arc<Self>, view: Weak<NodeView>, directories: Vec<PathBuf>) {
         let mut sources = Sources::new(directories);
         let mut previous = Instant::now();
-        loop {
-            sleep(Duration::from_millis(Store::wait_ms(clock::now().value()))).await;
+        while let Some(wait_ms) = view.upgrade().map(|view| Store::wait_ms(now_ms(&view))) {
+            sleep(Duration::from_millis(wait_ms)).await;
             let Some(view) = view.upgrade() else { return };
             let elapsed = previous.elapsed();
             previous += elapsed;
-            let samples = Samples::after(clock::now().value(), elapsed.as_millis() as u64);
+            let samples = Samples::after(now_ms(&view), elapsed.as_millis() as u64);
             let history = Arc::clone(&self);
             sources = task::blocking(move || {
                 history.sample(&view, &mut sources, samples);
@@ -105,11 +105,16 @@ impl History {
         drop(store);
         if let Some(running) = &view.broker {
             let is_judged_here = |finding: &_| vltava_broker::history::is_judged_here(&running.broker, finding);
-            found.extend(running.broker.group_lags.findings(now_ms));
+            found.extend(running.broker.group_lags.findings(clock::now().value()));
             found.retain(is_judged_here);
             self.ongoing.lock().retain(is_judged_here);
         }
         let changes = self.ongoing.lock().update(found, now_ms);
         changes.into_iter().for_each(events::emit);
     }
+}
+
+/// A broker goes by the cluster's clock. If its own went back, the store would drop the samples from that clock's future.
+fn now_ms(view: &NodeView) -> i64 {
+    view.broker.as_ref().map_or_else(clock::now, |running| running.broker.replicas.clock().read().now).value()
 }

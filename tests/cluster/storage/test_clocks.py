@@ -1,6 +1,8 @@
 """One broker's wall clock is wrong by eight days, which exceeds the default retention of records and group offsets."""
 
+import json
 import re
+import subprocess
 import time
 from pathlib import Path
 
@@ -12,7 +14,7 @@ from harness import doctor, wire
 from harness.clocks import FAKE_CLOCK
 from harness.history import EAGER, read_all
 from harness.log_files import partition_directory
-from harness.processes import REPLICATED, Broker, Cluster, Home, wait_for
+from harness.processes import REPLICATED, Broker, Cluster, Home, binary, wait_for
 from harness.skipping_clock import since_success
 from harness.topics import create_topic, produce
 
@@ -165,3 +167,20 @@ def test_a_sole_voter_that_starts_first_sets_no_timestamp_by_its_own_clock(sole_
     assert all(time.time() - DAY < timestamp for timestamp in stamp(cluster, "LogAppendTime"))
     doctor.wait_cleared(cluster, "cannot read another")
     wait_for("an expiry", lambda: since_success(voter)["offset-expiry"] == 0)
+
+
+@pytest.mark.long
+def test_a_broker_whose_clock_is_behind_goes_on_with_its_history(make_cluster, tmp_path):
+    offset = tmp_path / "clock-offset"
+    cluster = make_cluster(homes=[with_clock_offset(offset), Home("127.0.0.1"), Home("127.0.0.1")])
+
+    def times():
+        command = [binary(), "history", "--broker", "1", "--output", "json", "--bootstrap-server", cluster.bootstrap]
+        rows = json.loads(subprocess.run(command, capture_output=True, text=True).stdout or "[]")
+        return {row["start_ms"] + index * row["step_ms"] for row in rows if row["metric"] == "node.disk_free"
+                for index, value in enumerate(row["values"]) if value is not None}
+
+    before = wait_for("a sample", times, 60)
+    offset.write_text("-3600")
+    wait_for("further samples", lambda: len(times() - before) >= 3, 90)
+    assert before < times()
