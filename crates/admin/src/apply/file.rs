@@ -1,5 +1,6 @@
 //! Reads a file's text into [`Desired`]. The caller reads the files and variables that it refers to.
 
+mod json;
 mod strimzi;
 mod yaml;
 
@@ -65,7 +66,10 @@ type Outcome = Result<(), FileError>;
 impl Desired {
     /// Adds what a file says. `file` is its name in messages.
     pub fn read(&mut self, file: &str, text: &str, sources: Sources<'_>) -> Result<(), FileError> {
-        let documents = yaml::parse(file, text)?;
+        let documents = match vltava_json::from_str(text) {
+            Ok(root) => vec![json::read(file, text, root)?],
+            Err(_) => yaml::parse(file, text)?,
+        };
         if documents.is_empty() {
             return Err(Place { file: file.into(), line: 1 }.error("the file is empty"));
         }

@@ -225,3 +225,15 @@ kind: Kafka
     "#]];
     check(&[text], false, &expected);
 }
+
+#[test]
+fn json_keeps_its_escapes_numbers_and_lines() {
+    let topic =
+        |configs: &str| format!("{{\"topics\": {{\n\t\"new\": {{\"partitions\": 1, \"configs\": {{\n{configs}}}}}}}}}");
+    let yaml = outcome("topics: {new: {partitions: 1, configs: {min.cleanable.dirty.ratio: 0.50}}}", false);
+    assert_eq!(outcome(&topic(r#""min.cleanable.dirty.ratio": 0.50"#), false), yaml);
+    expect![[r#"
+        f:4: the key "🚀" is already on line 3
+    "#]]
+    .assert_eq(&outcome(&topic("\"🚀\": 1,\n\"\\ud83d\\ude80\": 2"), false));
+}

@@ -8,7 +8,7 @@ use saphyr_parser::{Event, Parser, ScalarStyle, StrInput, Tag};
 
 use crate::apply::desired::{FileError, Place};
 
-const MAX_DEPTH: usize = 32;
+pub const MAX_DEPTH: usize = 32;
 
 /// Bounds a file's tree with its aliases expanded. A node counts as its text and [`NODE_BYTES`].
 const MAX_BYTES: usize = 256 << 20;
