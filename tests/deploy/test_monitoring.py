@@ -15,7 +15,7 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness.history import EAGER
-from harness.processes import REPLICATED, Cluster, free_ports, wait_for
+from harness.processes import REPLICATED, Cluster, free_ports, running, wait_for
 
 ROOT = Path(__file__).resolve().parents[2]
 PROMETHEUS = ROOT / "deploy/compose/prometheus"
@@ -213,3 +213,16 @@ def test_a_cluster_is_watched(cluster, prometheus, tmp_path):
     cluster.wait_in_sync(TOPIC)
     # Whoever coordinates the group now tells the same.
     wait_for("the group's lag", lambda: lags("lag_records") == behind)
+
+
+def test_promtool_parses_the_text_format(tmp_path):
+    with running(Cluster(tmp_path, 1)) as cluster:
+        url = f"http://127.0.0.1:{cluster.brokers[0].http_port}/metrics"
+        request = urllib.request.Request(url, headers={"Accept": "text/plain;version=0.0.4"})
+        with urllib.request.urlopen(request, timeout=60) as answer:
+            assert answer.headers["Content-Type"].startswith("text/plain; version=0.0.4")
+            page = answer.read().decode()
+    done = subprocess.run(["promtool", "check", "metrics"], input=page, capture_output=True, text=True)
+    # It exits with 3 for advice on names. A sample whose family has another name would lack its help.
+    assert done.returncode in (0, 3) and "no help text" not in done.stderr, done
+    assert "# TYPE vltava_build_info gauge\n" in page

@@ -1,5 +1,7 @@
 //! What Vltava's HTTP servers share: the node's listener, the schema registry and Connect's REST API.
 
+pub mod scrape;
+
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -30,6 +30,7 @@ use vltava_host::net::slots::Slot;
 use vltava_host::{net, task};
 use vltava_node::{Audience, NodeView, metrics};
 use vltava_registry::Registry;
+use vltava_security::http_server::scrape::Format;
 use vltava_security::http_server::{self, Stream};
 use vltava_security::tls;
 use vltava_storage::LoadProgress;
@@ -59,7 +60,6 @@ const LAST_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_HEAD_BYTES: usize = 16 * 1024;
 
 /// The format that Prometheus asks for and every scraper reads.
-const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// The node's lifecycle phase.
 #[derive(Clone)]
@@ -174,7 +174,8 @@ async fn serve(
             _ => {
                 let _protection = slot.protect();
                 let audience = access.audience(request.headers()).await;
-                answer(request.method(), request.uri(), audience, phase).await.map(Body::new)
+                let format = Format::accepted_by(request.headers());
+                answer(request.method(), request.uri(), format, audience, phase).await.map(Body::new)
             }
         })
     };
@@ -219,6 +220,7 @@ async fn answer_for_console(
 async fn answer(
     method: &Method,
     uri: &Uri,
+    format: Format,
     audience: Audience,
     phase: &watch::Receiver<Phase>,
 ) -> Response<Full<Bytes>> {
@@ -239,13 +241,13 @@ async fn answer(
                 let text = metrics::encode_with(view.as_ref(), |all| {
                     schemas.iter().for_each(|schemas| schemas.register_metrics(all))
                 });
-                match audience {
+                format.convert(match audience {
                     Audience::Trusted => text,
                     Audience::Anonymous => metrics::without_names(&text),
-                }
+                })
             });
             let mut response = text(StatusCode::OK, encoding.await);
-            response.headers_mut().insert(CONTENT_TYPE, OPENMETRICS.parse().expect("a header value"));
+            response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(format.content_type()));
             response
         }
         "/" => text(

@@ -1,16 +1,17 @@
-//! `/metrics`: the status of this worker's tasks as OpenMetrics.
+//! `/metrics`: the status of this worker's tasks.
 
 use std::sync::atomic::Ordering;
 
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
-use http::{StatusCode, header};
+use http::{HeaderMap, StatusCode, header};
 use prometheus_client::encoding::text;
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 use vltava_host::output::DROPPED_LOG_LINES;
+use vltava_security::http_server::scrape::Format;
 
 use super::api::App;
 use super::error::{ApiError, Reply};
@@ -28,7 +29,7 @@ const COUNTERS: [(&str, &str, Count); 5] = [
     ("task_failures", "Failures of the task", |task| task.failures),
 ];
 
-pub(super) async fn scrape(State(api): App) -> Reply<Response> {
+pub(super) async fn scrape(State(api): App, headers: HeaderMap) -> Reply<Response> {
     let (connectors, others): (Vec<_>, Vec<_>) =
         api.worker.describe_all().into_iter().partition(|connector| connector.worker_id().is_none());
     let mut registry = Registry::with_prefix("vltava_connect");
@@ -66,7 +67,8 @@ pub(super) async fn scrape(State(api): App) -> Reply<Response> {
     let mut body = String::new();
     text::encode(&mut body, &registry)
         .map_err(|error| ApiError(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
-    Ok(([(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")], body).into_response())
+    let format = Format::accepted_by(&headers);
+    Ok(([(header::CONTENT_TYPE, format.content_type())], format.convert(body)).into_response())
 }
 
 fn labels(connector: &Description) -> Labels {
