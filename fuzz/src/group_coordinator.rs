@@ -68,7 +68,8 @@ impl Shell {
     }
 
     fn step(&mut self, input: &mut Input<'_>) {
-        let (kind, parameter) = (input.byte(), input.byte());
+        let kind = input.byte();
+        let parameter = input.byte();
         let succeeds = parameter & 0x80 == 0;
         self.monotonic_ms += u64::from(parameter & 0x7f);
         self.tokens += 1;

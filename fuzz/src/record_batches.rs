@@ -21,7 +21,8 @@ const HORIZON: TimestampMs = TimestampMs(1_760_000_000_000);
 
 pub fn run(data: &[u8]) {
     let mut input = Input::new(data);
-    let (mode, rules) = (input.byte(), input.byte());
+    let mode = input.byte();
+    let rules = input.byte();
     let run = match mode & 0x0f {
         1 => repair_crcs(input.rest()).freeze(),
         2 => repair_batch(input.rest()).freeze(),

@@ -79,7 +79,8 @@ async fn serve(config: &ServerConfig, mechanism: Mechanism, messages: &[&[u8]]) 
         (user == "alice").then_some(credential)
     };
     let mut exchange = config.begin(mechanism).expect("it is enabled");
-    let (mut nonce, mut has_failed) = (Vec::new(), false);
+    let mut nonce = Vec::new();
+    let mut has_failed = false;
     for message in messages.iter().take(4) {
         let step = exchange.step(&expand(message, &nonce), ScramUsers { find: &find, decoy_seed: b"seed" }).await;
         assert!(!has_failed || step.is_err(), "a failure is final");

@@ -49,7 +49,9 @@ pub fn run(data: &[u8]) {
 }
 
 fn write_file(input: &mut Input<'_>, mode: u8, root: &Path, log_directory: &Path) {
-    let (kind, base_offset, contents) = (input.byte(), input.i64() & i64::MAX, input.chunk());
+    let kind = input.byte();
+    let base_offset = input.i64() & i64::MAX;
+    let contents = input.chunk();
     let mut contents = contents.to_vec();
     let segment_file = |suffix: &str| log_directory.join(format!("{base_offset:020}.{suffix}"));
     let path = match kind % 16 {

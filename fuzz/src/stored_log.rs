@@ -31,7 +31,8 @@ pub fn batch(base_offset: Offset, records: usize) -> Bytes {
 
 /// Reads the whole log. Every batch must be intact and in offset order, unless the read reports corruption.
 pub fn check_reads(log: &Log) -> Result<Vec<(Offset, Bytes)>, StorageError> {
-    let (start, end) = (log.log_start_offset(), log.log_end_offset());
+    let start = log.log_start_offset();
+    let end = log.log_end_offset();
     assert!(Offset(0) <= start && start <= log.recovery_point() && log.recovery_point() <= end, "offsets in order");
     let reader = log.reader();
     let limits = ReadLimits { max_bytes: 256, end_offset: end, at_least_one_batch: true };
@@ -60,7 +61,8 @@ pub fn check_reads(log: &Log) -> Result<Vec<(Offset, Bytes)>, StorageError> {
 /// Every timestamp lookup must return an offset within the log.
 pub fn check_lookups(log: &Log) {
     let reader = log.reader();
-    let (start, end) = (log.log_start_offset(), log.log_end_offset());
+    let start = log.log_start_offset();
+    let end = log.log_end_offset();
     for timestamp in [i64::MIN, -1, 0, 1, 1_750_000_000_000, i64::MAX] {
         if let Ok(Some(found)) = reader.offset_for_timestamp(TimestampMs(timestamp), end) {
             assert!(start <= found.offset && found.offset < end, "the offset is within the log");

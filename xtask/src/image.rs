@@ -20,7 +20,8 @@ pub fn build_from(built: &Path) -> anyhow::Result<()> {
     run(Command::new("strip").arg(&binary))?;
     run(Command::new(root().join("deploy/image/build")).arg(&binary).arg(&directory))
         .context("cannot build the images; deploy/image/with-docker provides an engine and the other tools")?;
-    let (minimal, shell) = (size(&directory.join("image"))? as f64, size(&directory.join("shell"))? as f64);
+    let minimal = size(&directory.join("image"))? as f64;
+    let shell = size(&directory.join("shell"))? as f64;
     println!("vltava:minimal has {:.1} MB, and vltava:latest adds at most {:.1} MB", minimal / 1e6, shell / 1e6);
     Ok(())
 }

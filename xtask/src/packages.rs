@@ -38,7 +38,8 @@ pub fn compile_java(classes: &Path) -> anyhow::Result<()> {
 }
 
 fn wheel(binary: &Path, tree: &Path, output: &Path) -> anyhow::Result<()> {
-    let (name, platform) = (format!("vltava_cluster-{VERSION}"), wheel_platform(binary)?);
+    let name = format!("vltava_cluster-{VERSION}");
+    let platform = wheel_platform(binary)?;
     fill_in("python/vltava_cluster", &tree.join("vltava_cluster"), &platform)?;
     fill_in("python/dist-info", &tree.join(format!("{name}.dist-info")), &platform)?;
     // The body of the metadata is the package's description.
@@ -76,7 +77,8 @@ fn jar(binary: &Path, tree: &Path, output: &Path) -> anyhow::Result<()> {
 
 /// A directory for a `replace` directive.
 fn go_module(binary: &Path, staging: &Path, output: &Path) -> anyhow::Result<()> {
-    let (name, platform) = ("vltava-cluster-go", platform());
+    let name = "vltava-cluster-go";
+    let platform = platform();
     let tree = staging.join(name);
     fill_in("go", &tree, &platform)?;
     copy(&root().join("LICENSE"), &tree.join("LICENSE"))?;

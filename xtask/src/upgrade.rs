@@ -12,7 +12,8 @@ pub const LAST_RELEASE: &str = "284705e";
 /// Rolls three brokers from `old`, or from a build of the last release, to this checkout and back, and tests a quorum of both.
 pub fn roll(old: Option<PathBuf>) -> anyhow::Result<()> {
     let old = std::path::absolute(old.map_or_else(build_last_release, Ok)?)?;
-    let (python, binaries) = (install::confluent()?, [old, TestBuild::Checked.broker()?]);
+    let python = install::confluent()?;
+    let binaries = [old, TestBuild::Checked.broker()?];
     ["upgrade.rolling", "upgrade.mixed_quorum", "upgrade.weak_controller"]
         .iter()
         .try_for_each(|name| run(python_module(python.clone(), name).args(&binaries)))

@@ -178,7 +178,8 @@ prop_compose! {
         operation in select(OPERATIONS),
         permission in select(Permission::ALL),
     ) -> AclBinding {
-        let (principal, host) = (principal.to_owned(), host.to_owned());
+        let principal = principal.to_owned();
+        let host = host.to_owned();
         AclBinding { resource_type, pattern_type, resource_name, principal, host, operation, permission }
     }
 }
@@ -214,7 +215,8 @@ proptest! {
         names in prop::collection::vec(any_name(), 8),
         default in any::<bool>(),
     ) {
-        let (mut acls, mut model) = (AclSet::default(), BTreeSet::new());
+        let mut acls = AclSet::default();
+        let mut model = BTreeSet::new();
         for acl in &inserted {
             prop_assert_eq!(acls.insert(acl.clone()), model.insert(acl.clone()));
         }

@@ -195,7 +195,8 @@ impl From<controller::Status> for Status {
 impl From<controller::BrokerStatus> for Broker {
     fn from(broker: controller::BrokerStatus) -> Self {
         let controller::BrokerStatus { broker_id, rack, condition, replicas, bytes, disk_percent, dead_in_ms } = broker;
-        let (id, condition) = (broker_id.value(), condition.name().to_owned());
+        let id = broker_id.value();
+        let condition = condition.name().to_owned();
         Self { id, rack, condition, replicas, bytes, disk_percent, dead_in_ms }
     }
 }

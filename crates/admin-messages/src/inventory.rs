@@ -238,7 +238,8 @@ impl FromStr for Kind {
 /// records or surviving producers may have them.
 #[must_use]
 pub fn skipped_schema_ids(now: TimestampMs) -> BytesMut {
-    let (key, value) = (br#"{"keytype":"NOOP","subject":"__vltava_skipped_ids","magic":0}"#, br#"{"count":10000}"#);
+    let key = br#"{"keytype":"NOOP","subject":"__vltava_skipped_ids","magic":0}"#;
+    let value = br#"{"count":10000}"#;
     let mut builder = BatchBuilder::new();
     builder.append(now, Some(key), Some(value), &[]);
     builder.build_mut()

@@ -66,7 +66,8 @@ fn is_unreached(answer: &Result<Report, Failure>) -> bool {
 
 /// `has_reached_all` says that every broker has answered at its advertised address.
 fn merge_reports(answers: BTreeMap<i32, Result<Report, Failure>>, has_reached_all: bool) -> Result<Clients, Failure> {
-    let (mut reports, mut failures) = (vec![], BTreeMap::<String, Vec<i32>>::new());
+    let mut reports = vec![];
+    let mut failures = BTreeMap::<String, Vec<i32>>::new();
     for (broker, answer) in answers {
         match answer {
             Ok(report) => reports.push(report),

@@ -60,7 +60,8 @@ impl Nodes {
         let metadata =
             metadata.unwrap_or(Err(ClientError::TimedOut)).inspect_err(|_| self.admin.client().ask_another());
         let live: BTreeSet<i32> = metadata?.brokers.iter().map(|broker| broker.node_id).collect();
-        let (mut answers, mut unasked) = (Answers::new(), live.clone());
+        let mut answers = Answers::new();
+        let mut unasked = live.clone();
         while !unasked.is_empty() {
             let mut reads = vec![];
             for &id in &unasked {
@@ -87,7 +88,9 @@ impl Call for Route {
         service: Service,
         request: &(impl Serialize + Sync),
     ) -> Result<P, Failure> {
-        let (request, is_relayed, client) = (service.request(request), self.is_relayed, self.admin.client());
+        let request = service.request(request);
+        let is_relayed = self.is_relayed;
+        let client = self.admin.client();
         let call = async {
             if is_relayed {
                 client.call_any(VERSION, &request).await
@@ -117,7 +120,8 @@ pub(crate) fn split<P>(
         let mut failures = answers.into_values().filter_map(Result::err);
         return Err(failures.find(|it| *it != service.unsupported()).unwrap_or_else(|| Failure::new(unsupported)));
     }
-    let (mut pages, mut missing) = (vec![], BTreeMap::new());
+    let mut pages = vec![];
+    let mut missing = BTreeMap::new();
     for (id, answer) in answers {
         match answer {
             Ok(page) => pages.push(page),

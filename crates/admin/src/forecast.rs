@@ -140,7 +140,8 @@ pub fn forecast(changes: &[Change], facts: &Facts) -> Forecast {
     harm::excuse_deletions(changes, &mut effects);
     effects.sort_by_key(|effect| (!effect.locks_out_caller, effect.harm.is_none()));
     let harmful = BTreeSet::from_iter(effects.iter().flat_map(|effect| &effect.causes));
-    let (mut undo, mut lasting) = (vec![], vec![]);
+    let mut undo = vec![];
+    let mut lasting = vec![];
     let undoes_harm = harmful.into_iter().any(|index| !undo::commands(&changes[*index], facts).is_empty());
     if undoes_harm && !undo::would_resume_without_state(changes) {
         undo.extend(changes.iter().rev().flat_map(|change| undo::commands(change, facts)));

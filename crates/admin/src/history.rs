@@ -157,7 +157,8 @@ mod tests {
 
     #[test]
     fn rates_add_up_and_a_lag_stays_whole_when_its_coordinator_moves() {
-        let (before, after) = (page([Some(1.0), Some(2.0), None]), page([None, Some(3.0), Some(4.0)]));
+        let before = page([Some(1.0), Some(2.0), None]);
+        let after = page([None, Some(3.0), Some(4.0)]);
         let answers = [(1, before), (2, after), (3, Err(HISTORY.unsupported()))].into();
         let history = merge(answers, Grid { points: 3, ..Grid::default() }).unwrap();
         assert_eq!(history.total(metrics::GROUP_LAG), [1.0, 3.0, 4.0].map(Some));

@@ -94,7 +94,8 @@ impl Lags {
     pub async fn measure(admin: &mut Admin, progress: &Progress, ends: Offsets) -> Self {
         let names: Vec<String> = progress.topics().into_iter().cloned().collect();
         let topics = admin.topics(Some(&names)).await.unwrap_or_default();
-        let (mut lags, limit) = (Self::new(&topics, ends, clock::now().value()), admin.time_left());
+        let mut lags = Self::new(&topics, ends, clock::now().value());
+        let limit = admin.time_left();
         lags.fetch(admin, progress, false, limit).await;
         lags
     }
@@ -106,7 +107,8 @@ impl Lags {
     }
 
     pub(crate) async fn fetch_planned(&mut self, admin: &mut Admin, limit: Duration) {
-        let (deadline, mut times) = (Instant::now() + limit, RecordTimes::default());
+        let deadline = Instant::now() + limit;
+        let mut times = RecordTimes::default();
         while Instant::now() < deadline
             && let Some(requests) = self.requests()
         {

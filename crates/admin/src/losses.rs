@@ -91,7 +91,8 @@ async fn offset_ranges(
     partitions.retain(|partition, _| end(partition).is_some());
     let online = || partitions.iter().filter(|(_, has_leader)| **has_leader).map(|(partition, _)| partition.clone());
     let at = |place: i64| BTreeMap::from_iter(online().map(|partition| (partition, place)));
-    let (starts, ends) = (admin.list_offsets(&at(EARLIEST)).await?, admin.list_offsets(&at(LATEST)).await?);
+    let starts = admin.list_offsets(&at(EARLIEST)).await?;
+    let ends = admin.list_offsets(&at(LATEST)).await?;
     let lines = partitions.keys().filter_map(|partition| {
         let (Some(Ok(first)), Some(Ok(next))) = (starts.get(partition), ends.get(partition)) else {
             return Some(format!("{action} {}: its offsets are not available", name(partition)));

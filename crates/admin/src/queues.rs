@@ -72,7 +72,8 @@ pub async fn create(
 
 /// A broker without queues would call the requests for their configs malformed. Later requests report other failures.
 async fn check_support(admin: &mut Admin) -> Result<(), AdminError> {
-    let (limit, request) = (admin.time_left(), ShareGroupDescribeRequest::default());
+    let limit = admin.time_left();
+    let request = ShareGroupDescribeRequest::default();
     match tokio::time::timeout(limit, admin.client().call_any(SHARE_GROUP_DESCRIBE_VERSION, &request)).await {
         Ok(Err(error)) if error.is_unsupported() => Err(error.into()),
         _ => Ok(()),

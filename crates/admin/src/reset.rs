@@ -72,7 +72,8 @@ pub async fn plan_chosen(
     notices: &mut dyn Notices,
 ) -> anyhow::Result<Plan> {
     let progress = kind.read(admin, group).await.map_err(cannot_reset(group))?;
-    let (old, current) = (progress.offsets(), Vec::from_iter(progress.topics().into_iter().cloned()));
+    let old = progress.offsets();
+    let current = Vec::from_iter(progress.topics().into_iter().cloned());
     let partitions = match kind {
         _ if !topics.is_empty() => lookup::chosen_partitions(admin, topics, indexes).await?,
         _ if old.is_empty() => return Err(NoOffsets(group.to_owned()).into()),

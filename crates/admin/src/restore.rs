@@ -110,7 +110,8 @@ pub async fn run_with(
     run.settings(Kind::ClusterConfigs).await?;
     let begun = run.begin_topics().await?;
     let is_returning = begun.iter().any(|topic| topic == SCHEMAS_TOPIC);
-    let (registry, are_optional) = (extras.registry.as_ref(), request.leave_behind.contains(&Kind::Schemas));
+    let registry = extras.registry.as_ref();
+    let are_optional = request.leave_behind.contains(&Kind::Schemas);
     if run.scope.is_own && !is_returning {
         run.import_schemas(registry, &begun, are_optional).await?;
     }
@@ -153,7 +154,8 @@ impl Run<'_> {
         begun: &[String],
         are_optional: bool,
     ) -> anyhow::Result<()> {
-        let (scope, mut by_point) = (&self.scope, BTreeMap::<i64, BTreeSet<String>>::new());
+        let scope = &self.scope;
+        let mut by_point = BTreeMap::<i64, BTreeSet<String>>::new();
         for topic in scope.topics.iter().filter(|topic| *topic != SCHEMAS_TOPIC) {
             if begun.contains(scope.target.as_ref().unwrap_or(topic)) {
                 by_point.entry(scope.point_of(topic).time).or_default().insert(topic.clone());
@@ -252,7 +254,8 @@ impl Run<'_> {
             topics.push(topic.clone());
         }
         for (time, (point, topics)) in by_point {
-            let (source, is_dry_run) = (&self.scope.source, self.options.is_dry_run);
+            let source = &self.scope.source;
+            let is_dry_run = self.options.is_dry_run;
             let report = match time {
                 Some(_) => self.admin.groups_of_backup((source, &point), &topics, is_dry_run).await,
                 None => self.admin.groups(source, &topics, is_dry_run).await,
@@ -325,7 +328,9 @@ async fn wait(
     let mut last = (0, Instant::now());
     loop {
         let partitions = admin.progress(topics).await?;
-        let (mut copying, mut left, mut leaderless) = (vec![], 0, None);
+        let mut copying = vec![];
+        let mut left = 0;
+        let mut leaderless = None;
         for report in &partitions {
             if let State::Copying { offsets_left, has_leader } = report.state {
                 copying.push(report);

@@ -115,7 +115,8 @@ impl Log {
 
     /// For `retention.bytes`, writes are taken to go on at the rate at which the unread records arrived.
     fn time_left_ms(&self, committed: i64, lag: Lag) -> Option<i64> {
-        let (retention, age_ms) = (self.retention?, lag.millis?);
+        let retention = self.retention?;
+        let age_ms = lag.millis?;
         let by_age = retention.ms.map_or(i64::MAX, |limit| limit - age_ms);
         let Some(limit) = retention.bytes else { return Some(by_age.max(0)) };
         let unread = self.bytes_from(committed)?.max(1);

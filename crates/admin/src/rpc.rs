@@ -46,7 +46,8 @@ impl Channel {
         message: &(impl Serialize + Sync),
         limit: Duration,
     ) -> Result<(Vec<T>, Option<Failure>), Failure> {
-        let (mut results, mut retriable) = (vec![], None);
+        let mut results = vec![];
+        let mut retriable = None;
         for response in self.send_to_all(&self.service.request(message), limit).await {
             match self.result_of(response) {
                 Ok(result) => results.push(result),

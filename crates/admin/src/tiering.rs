@@ -14,7 +14,8 @@ pub use vltava_admin_messages::tiering::{BackupStatus, Failure, PartitionStatus,
 ///
 /// Needs DescribeConfigs on the cluster. Kafka and older releases cause [`Service::unsupported`](crate::rpc::Service::unsupported).
 pub async fn status(admin: Admin, topics: Option<BTreeSet<String>>) -> Result<Vec<Status>, Failure> {
-    let (mut channel, request) = (Channel::new(admin, TIERED_STORAGE), Request::Status { topics });
+    let mut channel = Channel::new(admin, TIERED_STORAGE);
+    let request = Request::Status { topics };
     loop {
         let limit = LOCAL_TIMEOUT.min(channel.admin.time_left() / 3);
         match channel.call_all(&request, limit).await? {

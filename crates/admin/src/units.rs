@@ -160,7 +160,8 @@ pub fn config_value(name: &str, text: &str) -> Result<String, Invalid> {
 
 /// The value of a config or a quota with its unit, unless the number is as easy to read.
 pub fn config_text(name: &str, value: &str) -> Option<String> {
-    let (unit, number) = (Unit::of_config(name)?, value.trim().parse::<i64>().ok()?);
+    let unit = Unit::of_config(name)?;
+    let number = value.trim().parse::<i64>().ok()?;
     if number == i64::MAX || number == -1 && is_retention(name) {
         return Some("unlimited".to_owned());
     }
@@ -185,7 +186,8 @@ fn is_retention(name: &str) -> bool {
 }
 
 fn in_largest_units(mut ms: u64, count: usize) -> String {
-    let (mut text, total) = (String::new(), ms);
+    let mut text = String::new();
+    let total = ms;
     for (name, length) in DURATIONS.into_iter().filter(|(_, length)| *length <= total).take(count) {
         if ms >= length {
             text += &format!("{}{name}", ms / length);

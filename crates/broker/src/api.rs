@@ -117,7 +117,8 @@ macro_rules! handlers {
             header: &Header,
             body: &MeasuredBody,
         ) -> Result<Answer, Refusal> {
-            let (broker, mut refusal) = (context.broker, OnceLock::new());
+            let broker = context.broker;
+            let mut refusal = OnceLock::new();
             match header.api.code() {
                 $(key if key == vltava_protocol::messages::$request::API_KEY.value() => {
                     let request: vltava_protocol::messages::$request = body.decode()?;
@@ -239,7 +240,9 @@ handlers! {
 /// Begins a request of `User:ANONYMOUS`, in the order of its connection and without quotas.
 pub async fn dispatch(context: &RequestContext<'_>, header: &Header, body: Bytes) -> Result<Answer, Refusal> {
     static ANONYMOUS: LazyLock<Principal> = LazyLock::new(Principal::anonymous);
-    let (api, size, budget) = (header.api, body.len(), Budget::new(&context.broker.request_memory));
+    let api = header.api;
+    let size = body.len();
+    let budget = Budget::new(&context.broker.request_memory);
     let caller = Caller {
         principal: &ANONYMOUS,
         grants: &Grants::default(),

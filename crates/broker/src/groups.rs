@@ -78,7 +78,8 @@ impl GroupCoordinators {
             commit_timeout: config.groups.offsets_commit_timeout,
             load_buffer_bytes: config.groups.offsets_load_buffer_bytes,
         };
-        let (classic, consumer) = (settings::group_config(&config.groups), settings::consumer_group_config(config));
+        let classic = settings::group_config(&config.groups);
+        let consumer = settings::consumer_group_config(config);
         let cluster = settings::cluster_source(config, images.clone());
         let new_service = {
             let cluster = Arc::clone(&cluster);
@@ -247,7 +248,8 @@ impl GroupCoordinators {
         types_filter: Vec<String>,
     ) -> Outcome<Vec<ListedGroup>> {
         let asked = self.shards.handles().into_iter().map(|handle| {
-            let (states_filter, types_filter) = (states_filter.clone(), types_filter.clone());
+            let states_filter = states_filter.clone();
+            let types_filter = types_filter.clone();
             handle.ask_even_if_replaced(move |token| {
                 Classic(GroupEvent::ListGroups { token, states_filter, types_filter })
             })

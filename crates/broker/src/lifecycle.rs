@@ -157,7 +157,8 @@ impl Lifecycle {
         if !self.settings.controlled_shutdown {
             return false;
         }
-        let (began, timeout) = (Instant::now(), self.settings.controlled_shutdown_timeout);
+        let began = Instant::now();
+        let timeout = self.settings.controlled_shutdown_timeout;
         if let Some(replicas) = self.replicas.upgrade() {
             replicas.wait_for_followers(MAX_FOLLOWER_WAIT.min(timeout / 2)).await;
         }

@@ -69,7 +69,8 @@ impl vltava_mirror::Groups for MirrorGroups {
     ) -> BoxFuture<'a, Result<BTreeMap<TopicPartition, QueuePosition>, ErrorCode>> {
         Box::pin(async move {
             let positions = self.broker()?.groups.share_offsets(group).await?.into_iter().filter_map(|stored| {
-                let (start_offset, is_consumed) = (stored.summary?.start_offset, stored.owner != 0);
+                let start_offset = stored.summary?.start_offset;
+                let is_consumed = stored.owner != 0;
                 Some((stored.partition, QueuePosition { start_offset, is_consumed }))
             });
             Ok(positions.collect())

@@ -120,11 +120,13 @@ impl Quotas {
                 | ApiKey::Metadata
                 | ApiKey::StreamsGroupHeartbeat
         );
-        let (user, client_id) = (principal.name(), client_id.unwrap_or_default());
+        let user = principal.name();
+        let client_id = client_id.unwrap_or_default();
         let charged = |key| {
             let quota = stored.resolve(key, user, client_id)?;
             let owner = (quota.by_user.then_some(user), quota.by_client_id.then_some(client_id));
-            let (id, overflow_id) = (self.hasher.hash_one((key, owner)), self.hasher.hash_one(key));
+            let id = self.hasher.hash_one((key, owner));
+            let overflow_id = self.hasher.hash_one(key);
             Some(Charged { quotas: self, key, account: Account { id, overflow_id, rate: quota.limit } })
         };
         Meter {

@@ -27,10 +27,11 @@ pub struct RemoteGroups(pub Weak<Broker>);
 impl Coordinators for RemoteGroups {
     fn groups(&self, partition: PartitionIndex) -> BoxFuture<'_, Result<Vec<Group<TopicId>>, ErrorCode>> {
         Box::pin(async move {
-            let (broker, mut reads) = (&self.0.upgrade().ok_or(ErrorCode::NotCoordinator)?, vec![]);
+            let broker = &self.0.upgrade().ok_or(ErrorCode::NotCoordinator)?;
+            let mut reads = vec![];
             for listed in broker.groups.groups_of(partition).await? {
-                let (id, is_share_group) =
-                    (listed.group_id.to_string(), listed.group_type.eq_ignore_ascii_case("share"));
+                let id = listed.group_id.to_string();
+                let is_share_group = listed.group_type.eq_ignore_ascii_case("share");
                 let read = async move {
                     Ok(Group { positions: positions(broker, &id, is_share_group).await?, id, is_share_group })
                 };
@@ -69,7 +70,8 @@ async fn positions(broker: &Broker, group: &str, is_share_group: bool) -> Result
     let fetched =
         broker.groups.offset_fetch(make!(OffsetFetchRequestGroup { group_id: group.into(), topics: None })).await?;
     ErrorCode::check(fetched.error_code)?;
-    let (image, mut positions) = (broker.image(), vec![]);
+    let image = broker.image();
+    let mut positions = vec![];
     for topic in fetched.topics {
         let stored_id = Some(TopicId::from_wire(topic.topic_id)).filter(|id| !id.is_zero());
         let Some(topic_id) = stored_id.or_else(|| image.topic_id(&topic.name)) else { continue };
@@ -90,7 +92,8 @@ async fn commit(broker: &Broker, group: &Group<TopicId>) -> Result<(), ErrorCode
             group.positions.iter().map(|position| (partition_of(position), Offset(position.offset))).collect();
         return broker.groups.alter_share_offsets(&group.id, offsets).await.map(drop).map_err(|(code, _)| code);
     }
-    let (image, mut topics) = (broker.image(), vec![]);
+    let image = broker.image();
+    let mut topics = vec![];
     for positions in group.positions.chunk_by(|a, b| a.topic == b.topic) {
         let name = image.topic_name(positions[0].topic).ok_or(ErrorCode::UnknownTopicOrPartition)?.into();
         let partitions = positions.iter().map(|position| {

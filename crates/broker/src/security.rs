@@ -145,7 +145,8 @@ impl Security {
     /// Fetches the keys of OAUTHBEARER issuers, then reloads certificates whenever their files change.
     pub async fn watch(self: Arc<Self>) {
         let watch = |listener: &Arc<SecuredListener>| {
-            let (tls, sasl) = (listener.tls().cloned(), listener.sasl().cloned());
+            let tls = listener.tls().cloned();
+            let sasl = listener.sasl().cloned();
             async move {
                 if let Some(sasl) = sasl {
                     sasl.prefetch_keys().await;
@@ -384,7 +385,9 @@ impl Security {
     }
 
     fn node_hosts(&self) -> FindHosts {
-        let (images, quorum, own_id) = (Arc::clone(&self.images), &self.config.quorum, self.config.node_id);
+        let images = Arc::clone(&self.images);
+        let quorum = &self.config.quorum;
+        let own_id = self.config.node_id;
         let voters = quorum.voters.iter().filter(|(id, _)| **id != own_id).map(|(_, address)| address);
         let servers = quorum.bootstrap_servers.iter().filter(|address| **address != self.config.peer.advertised);
         let configured: Vec<_> = voters.chain(servers).map(|address| address.host.clone()).collect();
@@ -417,7 +420,8 @@ impl Security {
 /// The TLS of `vltava.console.https.listener`, if that is set. Blocks on the disk.
 pub fn console_tls(config: &BrokerConfig) -> io::Result<Option<tls::Acceptor>> {
     // Its users log in, so it asks for client certificates only as a SASL_SSL listener would.
-    let (jaas, protocol) = (JaasFile::default(), SecurityProtocol::SaslSsl);
+    let jaas = JaasFile::default();
+    let protocol = SecurityProtocol::SaslSsl;
     let settings = ListenerSettings { config, jaas: &jaas, name: CONSOLE_LISTENER_NAME, protocol };
     let tls = config.console_https_listener().map(|_| tls::Acceptor::new(&|name| settings.tls_setting(name)));
     tls.transpose().map_err(|error| {

@@ -39,7 +39,8 @@ pub(crate) struct FailedOffsetFetch<'a> {
 
 impl ClientSoftware {
     pub(crate) fn on_api_versions(&self, version: i16, request: &ApiVersionsRequest) {
-        let (name, release) = (request.client_software_name.as_str(), request.client_software_version.as_str());
+        let name = request.client_software_name.as_str();
+        let release = request.client_software_version.as_str();
         self.0.get_or_init(|| match version {
             0 => Introduction::Oldest,
             _ if name.contains("rdkafka") || release.contains("rdkafka") => Introduction::Librdkafka,

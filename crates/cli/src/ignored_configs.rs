@@ -43,7 +43,8 @@ pub async fn warn(
     let results = response.await.into_iter().flatten().flat_map(|response| response.results);
     for config in results.flat_map(|result| result.configs) {
         if let Some(advice) = config.documentation.as_ref().and_then(|text| text.as_str().strip_prefix(NO_EFFECT)) {
-            let (name, advice) = (&config.name, advice.trim_end_matches('.'));
+            let name = &config.name;
+            let advice = advice.trim_end_matches('.');
             console.complain(format_args!("warning: {name} is stored, but has no effect in Vltava{advice}"))?;
         }
     }

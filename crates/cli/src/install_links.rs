@@ -72,7 +72,8 @@ mod tests {
     fn links_are_created_once_and_do_not_replace_other_files() {
         let directory = tempfile::tempdir().expect("a directory");
         let install = |force| {
-            let (mut out, mut err) = (vec![], vec![]);
+            let mut out = vec![];
+            let mut err = vec![];
             let arguments =
                 InstallLinks { directory: directory.path().join("bin"), program: Some("/opt/vltava".into()), force };
             run(&arguments, &mut Console::into_buffers(&mut out, &mut err))

@@ -125,8 +125,8 @@ impl ConsumerFigures {
     #[must_use]
     pub fn row(&self, before: &Self, elapsed_ms: u64, rebalance_ms: u64) -> String {
         let megabytes = self.bytes as f64 / MEGABYTE;
-        let (new_records, new_megabytes) =
-            ((self.records - before.records) as f64, (self.bytes - before.bytes) as f64 / MEGABYTE);
+        let new_records = (self.records - before.records) as f64;
+        let new_megabytes = (self.bytes - before.bytes) as f64 / MEGABYTE;
         let fetch_ms = elapsed_ms.saturating_sub(rebalance_ms);
         let per_second = |amount: f64, milliseconds: u64| match milliseconds {
             0 => 0.0,

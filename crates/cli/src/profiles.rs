@@ -131,7 +131,8 @@ impl Profile {
 
     /// Fails if a command's settings would send the profile's credentials to another broker or token endpoint.
     pub fn check_destinations(&self, settings: &BTreeMap<String, String>) -> anyhow::Result<()> {
-        let (own, given) = (&self.settings[BOOTSTRAP_SERVERS], &settings[BOOTSTRAP_SERVERS]);
+        let own = &self.settings[BOOTSTRAP_SERVERS];
+        let given = &settings[BOOTSTRAP_SERVERS];
         ensure!(
             given == own || is_subset(given, own),
             "profile {} is for {own}, not {given}; leave that address out of the options and VLTAVA_BOOTSTRAP_SERVER, \

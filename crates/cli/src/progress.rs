@@ -146,7 +146,8 @@ mod tests {
     }
 
     fn shown(is_interactive: bool, left: &[u64]) -> String {
-        let (mut out, mut err) = (vec![], vec![]);
+        let mut out = vec![];
+        let mut err = vec![];
         let (terminal, drawn) = mpsc::channel();
         {
             let mut console = Console::into_buffers(&mut out, &mut err);

@@ -487,7 +487,8 @@ impl Consumer {
         let mut taken = Vec::new();
         let mut paused = 0;
         // Compressed records can be far larger than their fetch.
-        let (mut bytes, max_bytes) = (0, self.config.fetch_max_bytes.max(1) as usize);
+        let mut bytes = 0;
+        let max_bytes = self.config.fetch_max_bytes.max(1) as usize;
         while taken.len() < max_records && bytes < max_bytes {
             let Some(front) = self.buffered.get_mut(paused) else { break };
             if !self.positions.is_current(&front.requested) {

@@ -140,7 +140,8 @@ impl Link {
         let correlation_id = self.take_correlation_id();
         let (sender, frame) = oneshot::channel();
         self.enqueue(encoder(newest, request, correlation_id), deadline, Reply::Response(sender))?;
-        let (options, throttle) = (self.options.clone(), self.throttle.clone());
+        let options = self.options.clone();
+        let throttle = self.throttle.clone();
         Ok(PendingResponse { frame, correlation_id, options, throttle, request: PhantomData })
     }
 

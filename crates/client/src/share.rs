@@ -127,7 +127,8 @@ impl ShareConsumer {
 
     /// As [`ShareConsumer::poll`], for an application that has room for only `max_records`.
     pub async fn poll_up_to(&mut self, max_records: usize, timeout: Duration) -> Result<Vec<ShareRecord>, ShareError> {
-        let (started, max_records) = (Instant::now(), max_records.min(self.config.max_poll_records));
+        let started = Instant::now();
+        let max_records = max_records.min(self.config.max_poll_records);
         self.accept_implicitly();
         loop {
             self.step();
@@ -251,7 +252,9 @@ impl ShareConsumer {
 
     fn take_up_to(&mut self, max_records: usize) -> Vec<ShareRecord> {
         // Compressed records can be far larger than their fetch.
-        let (mut taken, mut bytes, max_bytes) = (Vec::new(), 0, self.config.fetch_max_bytes.max(1) as usize);
+        let mut taken = Vec::new();
+        let mut bytes = 0;
+        let max_bytes = self.config.fetch_max_bytes.max(1) as usize;
         for session in self.sessions.values_mut() {
             for (&(topic_id, _), locks) in &mut session.locks {
                 while taken.len() < max_records && bytes < max_bytes {

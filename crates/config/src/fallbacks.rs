@@ -72,7 +72,9 @@ pub(super) fn replace_unusable_values(reader: &mut Reader) {
 
 /// A file from Kafka enables tiered storage with a plugin. A controller needs no store.
 fn disable_tiering_without_store(reader: &mut Reader) {
-    let (name, url, values) = ("remote.log.storage.system.enable", "vltava.remote.storage.url", reader.values());
+    let name = "remote.log.storage.system.enable";
+    let url = "vltava.remote.storage.url";
+    let values = reader.values();
     if values.boolean(name) && values.text(url).is_none() && values.list("process.roles") != ["controller"] {
         reader.warning(format!(
             "tiered storage stays off: it loads no plugin, and needs {url}, which is s3://BUCKET/PREFIX or file:///PATH"
@@ -85,7 +87,8 @@ fn disable_tiering_without_store(reader: &mut Reader) {
 /// stays, because all nodes must agree on it and the controllers may have other properties files.
 fn fit_heartbeats_into_session(reader: &mut Reader) {
     let name = "broker.heartbeat.interval.ms";
-    let (interval, session) = (reader.values().long(name), reader.values().long("broker.session.timeout.ms"));
+    let interval = reader.values().long(name);
+    let session = reader.values().long("broker.session.timeout.ms");
     if interval > session / 2 {
         let shorter = session / HEARTBEATS_PER_SESSION;
         reader.warning(format!(

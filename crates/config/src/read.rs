@@ -76,7 +76,8 @@ pub(super) fn read(reader: &mut Reader, host_name: &str) -> Option<BrokerConfig>
 
 /// `node.id`, or else `broker.id`, where -1 means unset.
 fn read_node_id(reader: &mut Reader) -> BrokerId {
-    let (node_id, broker_id) = (reader.values().int("node.id"), reader.values().int("broker.id"));
+    let node_id = reader.values().int("node.id");
+    let broker_id = reader.values().int("broker.id");
     if broker_id == -1 || broker_id == node_id {
         return BrokerId(node_id);
     }

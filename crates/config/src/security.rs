@@ -51,7 +51,8 @@ impl BrokerConfig {
     #[must_use]
     pub fn node_listeners(&self) -> Vec<NodeListener> {
         let reader = &mut Reader::new(self.properties.clone());
-        let (protocols, bound) = (security_protocols(reader), parse_listeners(reader, "listeners"));
+        let protocols = security_protocols(reader);
+        let bound = parse_listeners(reader, "listeners");
         let controller_names = controller_listener_names(reader);
         let mut names = upper_case_list(reader, NODE_LISTENER_NAMES);
         // Without a protocol for the controller listener, a broker connects to the voters with its own peer listener's

@@ -309,7 +309,8 @@ impl Config {
     pub fn section(&self, prefix: &str) -> Self {
         let values =
             self.values.iter().filter_map(|(name, value)| Some((name.strip_prefix(prefix)?.to_owned(), value.clone())));
-        let (files, warnings) = (self.files.clone(), Arc::clone(&self.warnings));
+        let files = self.files.clone();
+        let warnings = Arc::clone(&self.warnings);
         Self {
             values: values.collect(),
             prefix: format!("{}{prefix}", self.prefix),

@@ -22,7 +22,8 @@ impl<'a> Number<'a> {
         if whole.len() + fraction.len() == 0 || !is_digits(whole) || !is_digits(fraction) {
             return None;
         }
-        let (whole, fraction) = (whole.trim_start_matches('0'), fraction.trim_end_matches('0'));
+        let whole = whole.trim_start_matches('0');
+        let fraction = fraction.trim_end_matches('0');
         let exponent = i64::from(exponent.parse::<i32>().ok()?) - fraction.len() as i64;
         let (digits, exponent) = match (whole, fraction) {
             ("", "") => (["", ""], 0),

@@ -56,7 +56,8 @@ pub fn token(field: &str) -> String {
 pub fn rename(record: &mut Record, renames: &[(Arc<str>, Arc<str>)]) {
     let header = record.headers.iter_mut().find(|header| is_list(header));
     let Some(value) = header.and_then(|header| header.value.as_mut()) else { return };
-    let (listed, mut renamed) = (TextFields::parse(value), value.to_vec());
+    let listed = TextFields::parse(value);
+    let mut renamed = value.to_vec();
     let Some(&start) = listed.0.values().next() else { return };
     for at in renames.iter().filter_map(|(_, new)| listed.position(new)) {
         renamed[at..at + TOKEN_BYTES].fill(b'-');

@@ -47,9 +47,11 @@ pub async fn send(client: &RestClient, name: &str, request: Request) -> anyhow::
         let entry = request.to_entry(&offsets().await?);
         call(Method::PATCH, "offsets", Some(json!({"offsets": [entry]}))).await.map(|_| entry)
     };
-    let (stored, restored) = (store.await, call(Method::PUT, restore, None).await);
+    let stored = store.await;
+    let restored = call(Method::PUT, restore, None).await;
     restored.with_context(|| format!("{name} is stopped; run vltava connect {restore} {name}"))?;
-    let (entry, deadline) = (stored?, Instant::now() + TIMEOUT);
+    let entry = stored?;
+    let deadline = Instant::now() + TIMEOUT;
     while restore == "resume" && offsets().await?.contains(&entry) {
         ensure!(
             Instant::now() < deadline,

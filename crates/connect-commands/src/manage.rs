@@ -162,7 +162,8 @@ fn status(status: &Value) -> Report {
         |time_ms: &Value| json!(time_ms.as_i64().map(|time_ms| format!("{} s ago", (now - time_ms).max(0) / 1000)));
     let row = |task: &Value| {
         let error = task["last_error"]["message"].as_str().or_else(|| task["trace"].as_str()?.lines().next());
-        let (progress, error_age) = (age(&task["last_progress_ms"]), age(&task["last_error"]["time_ms"]));
+        let progress = age(&task["last_progress_ms"]);
+        let error_age = age(&task["last_error"]["time_ms"]);
         let counts = ["id", "state", "records", "skipped_records", "gaps"].map(|field| task[field].clone());
         let warnings = items(&task["warnings"]).iter().filter_map(Value::as_str).collect::<Vec<_>>().join(". ");
         let warnings = Some(warnings.as_str()).filter(|warnings| !warnings.is_empty());

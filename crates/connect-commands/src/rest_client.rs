@@ -46,7 +46,8 @@ impl RestClient {
         let request = request.body(Bytes::from(body.map(|body| body.to_string()).unwrap_or_default()))?;
         let response = HttpClient::new(Duration::from_secs(self.timeout), MAX_RESPONSE_BYTES).send(request).await;
         let response = response.with_context(|| format!("no Connect worker answered at {}", self.url))?;
-        let (status, body) = (response.status(), response.into_body());
+        let status = response.status();
+        let body = response.into_body();
         let json = if body.is_empty() { Ok(Value::Null) } else { vltava_json::from_slice::<Value>(&body) };
         match json {
             Ok(json) if status.is_success() => Ok(json),

@@ -22,7 +22,8 @@ pub fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let set_log_filter = super::process::prepare()?;
     let config = WorkerConfig::new(&read_file(arguments.worker.as_ref())?, read_file);
     let worker = Worker::new(config.with_context(|| format!("cannot use {}", arguments.worker))?, Plugins::built_in())?;
-    let (mut connectors, mut names) = (Vec::new(), BTreeSet::new());
+    let mut connectors = Vec::new();
+    let mut names = BTreeSet::new();
     for file in &arguments.connectors {
         let connector = super::read_connector(file)?;
         worker.validate(&connector.properties, Origin::File).with_context(|| format!("cannot use {file}"))?;

@@ -110,7 +110,8 @@ impl JsonConverter {
         if data.schema.is_none() && matches!(data.value, Value::Null) {
             return Ok(None);
         }
-        let (out, options) = (&mut self.buffer, self.options);
+        let out = &mut self.buffer;
+        let options = self.options;
         out.clear();
         if out.capacity() < BUFFER_BYTES / 8 {
             out.reserve(BUFFER_BYTES);

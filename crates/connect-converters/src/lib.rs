@@ -266,7 +266,8 @@ mod tests {
 
     #[test]
     fn connectors_override_the_workers_converter() {
-        let (string, bytes) = ("value.converter=StringConverter", "value.converter=ByteArrayConverter");
+        let string = "value.converter=StringConverter";
+        let bytes = "value.converter=ByteArrayConverter";
         assert_eq!(copy("", string, br#"{"a":[1,"b"]}"#).unwrap(), "{a=[1, b]}");
         assert_eq!(copy(bytes, bytes, b"\xff").unwrap(), &b"\xff"[..]);
         assert_eq!(copy(string, "", b"a").unwrap(), r#""a""#);

@@ -28,7 +28,8 @@ impl Converter {
     ) -> Result<Self, ConfigError> {
         let mut converter = Self::build(setting, connector, worker)?;
         let prefix = format!("{setting}.");
-        let (own, inherited) = (connector.section(&prefix), worker.section(&prefix));
+        let own = connector.section(&prefix);
+        let inherited = worker.section(&prefix);
         let names: Vec<_> = match &converter.format {
             Format::Json(_) if connector.get(setting).is_none() => {
                 OPTIONS.into_iter().filter(|name| own.get(name).is_some()).collect()
@@ -46,7 +47,8 @@ impl Converter {
         }
         let overridden = JsonConverter::new(&inherited.with_values_of(&own, &names));
         let is_enabled = worker.get(SETTING.name).is_some() && worker.flag(SETTING.name)?;
-        let (advice, enable) = (format!("set {setting} in the connector"), SETTING.name);
+        let advice = format!("set {setting} in the connector");
+        let enable = SETTING.name;
         let overrides =
             format!("overrides the worker's option, because of {enable}; unlike Kafka, which needs {setting} too");
         let effect = match overridden {
@@ -104,8 +106,8 @@ mod tests {
     const ENVELOPE: &str = r#"{"schema":null,"payload":1}"#;
 
     fn converter(worker: &str, connector: &str, is_source: bool) -> (Converter, String) {
-        let (worker, connector) =
-            (Config::parse(&format!("value.converter=JsonConverter {worker}")), Config::parse(connector));
+        let worker = Config::parse(&format!("value.converter=JsonConverter {worker}"));
+        let connector = Config::parse(connector);
         let converter = Converter::for_task(VALUE, &connector, &worker, is_source).unwrap();
         (converter, connector.take_warnings().into_iter().collect())
     }

@@ -178,7 +178,8 @@ impl RegistryConverter {
         schema: Option<&Schema>,
         text: Option<&str>,
     ) -> anyhow::Result<(Serializer, Given)> {
-        let (client, format) = (&self.client, self.mapping.format);
+        let client = &self.client;
+        let format = self.mapping.format;
         let derived = text.map(|text| vltava_schema::Schema::parse(format, text, &[])).transpose()?;
         let name = derived.as_ref().and_then(vltava_schema::Schema::record_name);
         let subject = self.strategy.subject(topic, self.part, name.as_deref())?;
@@ -203,7 +204,8 @@ impl RegistryConverter {
                 return found.await.with_context(|| format!("subject {}", subject.name));
             }
         };
-        let (id, registered) = (chosen.id(), chosen.schema());
+        let id = chosen.id();
+        let registered = chosen.schema();
         client.check_readers(id, &subject, &readers).await?;
         ensure!(
             registered.format() == format,

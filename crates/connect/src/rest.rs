@@ -90,7 +90,8 @@ async fn accept(listener: &net::TcpListener, router: Router) -> io::Result<()> {
             let service = service_fn(|mut request: http::Request<hyper::body::Incoming>| {
                 trim_path(request.uri_mut());
                 request.extensions_mut().insert(local_address);
-                let (protection, response) = (slot.protect(), routes.call(request));
+                let protection = slot.protect();
+                let response = routes.call(request);
                 async move {
                     let _protection = protection;
                     response.await

@@ -42,7 +42,8 @@ impl Providers {
                 (None, "env") => "EnvVarConfigProvider",
                 _ => config.text("class")?,
             };
-            let (paths, pattern) = ("param.allowed.paths", "param.allowlist.pattern");
+            let paths = "param.allowed.paths";
+            let pattern = "param.allowlist.pattern";
             let setting = format!("config.providers.{name}.{paths}");
             let allowed = config.get(paths).map(|_| FileAccess::within(config.list(paths), &setting));
             let provider = match class.trim_start_matches("org.apache.kafka.common.config.provider.") {
@@ -62,7 +63,8 @@ impl Providers {
     pub(crate) fn resolve_and_follow(&self, properties: &Properties) -> Result<Config, ConfigError> {
         let mut resolved = self.resolve(properties, Origin::File)?.0.values().clone();
         for (name, value) in &mut resolved {
-            let (providers, reference) = (self.clone(), Properties::from([(name.clone(), properties[name].clone())]));
+            let providers = self.clone();
+            let reference = Properties::from([(name.clone(), properties[name].clone())]);
             let again = move || {
                 let (config, _) = providers.resolve(&reference, Origin::File).map_err(|error| error.message)?;
                 Ok(config.values().values().cloned().collect())
@@ -74,9 +76,11 @@ impl Providers {
 
     /// Replaces references. As in Kafka, one to an unknown provider stays as it is.
     pub(crate) fn resolve(&self, properties: &Properties, origin: Origin) -> Result<(Config, Secrets), ConfigError> {
-        let (mut resolved, mut secrets) = (Properties::new(), Secrets::default());
+        let mut resolved = Properties::new();
+        let mut secrets = Secrets::default();
         for (name, value) in properties {
-            let (mut text, mut copied) = (String::new(), 0);
+            let mut text = String::new();
+            let mut copied = 0;
             for reference in REFERENCE.captures_iter(value) {
                 let Some(provider) = self.providers.get(&reference[1]) else { continue };
                 let secret = self.look_up(provider, &reference[1], &reference[2], origin).map_err(|error| {

@@ -92,7 +92,9 @@ mod tests {
 
     /// The seconds at which examinations of this length start, while 50 tabs poll every second.
     fn starts(length: u32, invalidates: bool) -> Vec<u32> {
-        let (mut findings, zero, mut starts) = (Findings::default(), Instant::now(), vec![]);
+        let mut findings = Findings::default();
+        let zero = Instant::now();
+        let mut starts = vec![];
         for second in 0..30 {
             let now = zero + SECOND * second;
             for _ in 0..50 {
@@ -117,7 +119,8 @@ mod tests {
 
     #[test]
     fn healthy_is_withdrawn_when_old_and_after_a_change_during_its_examination() {
-        let (mut findings, started) = (Findings::default(), Instant::now());
+        let mut findings = Findings::default();
+        let started = Instant::now();
         let ended = started + SECOND;
         findings.finish(healthy(started, ended));
         assert!(findings.current(ended + INTERVAL).is_some());

@@ -84,7 +84,8 @@ impl Jobs {
         let state = State { step: String::new(), polled: Instant::now(), plan: None, outcome: None };
         let progress = Progress(Arc::new(Mutex::new(state)));
         let task = task::spawn(progress.clone().run(kind, Box::pin(work(progress.clone()))));
-        let (id, owner) = (format!("{:x}", random::u64()), user.name.clone());
+        let id = format!("{:x}", random::u64());
+        let owner = user.name.clone();
         let started = json!({ "job": id });
         jobs.push(Job { id, owner, kind, name: name.to_owned(), started_ms: clock::now().0, task, progress });
         Ok(started)
@@ -154,7 +155,8 @@ impl Job {
     }
 
     fn describe(&self) -> Value {
-        let (is_running, state) = (self.is_running(), self.progress.0.lock());
+        let is_running = self.is_running();
+        let state = self.progress.0.lock();
         let (result, error) = match &state.outcome {
             _ if is_running => (None, None),
             Some(Ok(result)) => (Some(result), None),

@@ -230,7 +230,8 @@ impl TransactionCoordinator {
         now: Now,
     ) -> Decision<Self> {
         let mut records: Vec<_> = written.iter().map(|metadata| record::encode(&id, Some(metadata))).collect();
-        let (mut replies, mut abort) = (Vec::new(), None);
+        let mut replies = Vec::new();
+        let mut abort = None;
         for (token, request) in requests {
             let current = written.as_ref().or_else(|| self.transactions.get(&id));
             let was_ongoing = current.is_some_and(|current| current.state == TransactionState::Ongoing);
@@ -244,7 +245,8 @@ impl TransactionCoordinator {
             if let Some(next) = next {
                 let is_new_producer = matches!(request, TransactionRequest::Init { expected: None, .. });
                 if let Some(open) = current.filter(|_| was_ongoing && is_new_producer) {
-                    let (transactional_id, transaction) = (id.clone(), open.clone());
+                    let transactional_id = id.clone();
+                    let transaction = open.clone();
                     abort = Some(Box::new(Abort { transactional_id, transaction, cause: AbortCause::NewProducer }));
                 }
                 if next.state == TransactionState::Ongoing && !was_ongoing {

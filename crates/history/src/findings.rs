@@ -55,7 +55,8 @@ pub struct Finding {
 impl Finding {
     #[must_use]
     pub fn new(kind: EventKind, subject: Subject, text: impl Into<String>, fix: impl Into<String>) -> Self {
-        let (text, fix) = (text.into(), fix.into());
+        let text = text.into();
+        let fix = fix.into();
         Self {
             kind,
             subject,

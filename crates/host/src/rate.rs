@@ -74,7 +74,8 @@ mod tests {
 
     #[test]
     fn debt_decreases_with_time_and_idle_time_earns_no_credit() {
-        let (mut bucket, start) = (TokenBucket::new(), Instant::now());
+        let mut bucket = TokenBucket::new();
+        let start = Instant::now();
         bucket.pay(1000.0, start).charge(3000.0);
         assert_eq!(bucket.pause(1000.0), 3 * SECOND);
         assert_eq!(bucket.pay(1000.0, start + SECOND).pause(1000.0), 2 * SECOND);
@@ -84,7 +85,8 @@ mod tests {
 
     #[test]
     fn a_new_rate_applies_at_once() {
-        let (mut bucket, start) = (TokenBucket::new(), Instant::now());
+        let mut bucket = TokenBucket::new();
+        let start = Instant::now();
         bucket.pay(0.0, start).charge(1e9);
         assert_eq!(bucket.pause(0.0), MAX_PAUSE);
         assert_eq!(bucket.pay(0.0, start + SECOND).pause(1e9), SECOND);
@@ -102,7 +104,8 @@ mod tests {
 
     #[test]
     fn events_beyond_the_burst_wait_for_the_interval() {
-        let (mut bucket, start) = (TokenBucket::new(), Instant::now());
+        let mut bucket = TokenBucket::new();
+        let start = Instant::now();
         let admitted = (0..25).filter(|second| bucket.admit(10 * SECOND, 2, start + *second * SECOND));
         assert_eq!(Vec::from_iter(admitted), [0, 1, 10, 20]);
     }

@@ -132,7 +132,8 @@ where
     let work = Arc::new(work);
     let workers: Vec<_> = (0..threads.max(1))
         .map(|_| {
-            let (items, work) = (Arc::clone(&items), Arc::clone(&work));
+            let items = Arc::clone(&items);
+            let work = Arc::clone(&work);
             spawn(blocking(move || {
                 // The lock is released before the item is processed.
                 let next = || items.lock().expect("an iterator over values does not panic").next();

@@ -22,7 +22,8 @@ pub fn advice(command_line: &[String]) -> Option<String> {
     let list = |addresses: &[(&str, &str)]| {
         Vec::from_iter(addresses.iter().map(|(name, address)| format!("{}://{address}", name.to_uppercase()))).join(",")
     };
-    let (bound, advertised) = (addresses("--kafka-addr"), addresses("--advertise-kafka-addr"));
+    let bound = addresses("--kafka-addr");
+    let advertised = addresses("--advertise-kafka-addr");
     let names = BTreeSet::from_iter(bound.iter().chain(&advertised).map(|(name, _)| name.to_uppercase()));
     let first = bound.iter().chain(&advertised).next();
     let protocols = Vec::from_iter(names.iter().map(|name| format!("{name}:PLAINTEXT"))).join(",");

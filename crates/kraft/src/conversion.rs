@@ -89,10 +89,13 @@ impl KafkaMetadata {
         image.replay(&MetadataRecord::MinInsyncOrigin(MinInsyncOrigin::Import));
         (image.offset, image.term) = (MetadataOffset(self.end.offset), self.end.epoch.into());
         self.brokers.values().for_each(|broker| image.replay(&MetadataRecord::RegisterBroker(broker.clone())));
-        let (broker_id, broker_epoch) = (BrokerId::NONE, BrokerEpoch::NONE);
+        let broker_id = BrokerId::NONE;
+        let broker_epoch = BrokerEpoch::NONE;
         image.replay(&MetadataRecord::ProducerIds { broker_id, broker_epoch, next: self.next_producer_id });
         for ((user, mechanism), credential) in &self.users {
-            let (user, mechanism, credential) = (user.clone(), *mechanism, Some(credential.clone()));
+            let user = user.clone();
+            let mechanism = *mechanism;
+            let credential = Some(credential.clone());
             // The initial users of the settings must not undo a later change of a password.
             image.replay_all(&[
                 MetadataRecord::ScramCredential { user, mechanism, credential },

@@ -90,7 +90,8 @@ mod tests {
     }
 
     fn report(id: i32, (epoch, offset): (i32, i64), lost: &[i32]) -> (BrokerId, Report) {
-        let (cluster_id, log_end) = ("a".to_owned(), LogEnd { epoch, offset });
+        let cluster_id = "a".to_owned();
+        let log_end = LogEnd { epoch, offset };
         (BrokerId(id), Report { cluster_id, log_end, min_insync_replicas: id / 2, lost: ids(lost) })
     }
 

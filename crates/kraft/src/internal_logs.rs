@@ -152,7 +152,8 @@ pub(crate) fn records_of(
 ) -> impl Iterator<Item = (BatchHeader, Offset, LogRecord)> {
     let intact = batch::batches(segment).map_while(Result::ok).filter(|view| view.verify_crc().is_ok());
     let records = intact.flat_map(move |view| {
-        let (header, records) = (view.header, batch::records(&segment.slice_ref(view.bytes), MAX_BATCH_BYTES));
+        let header = view.header;
+        let records = batch::records(&segment.slice_ref(view.bytes), MAX_BATCH_BYTES);
         records.into_iter().flatten().map_while(Result::ok).map(move |record| {
             (header, record.offset, LogRecord { key: record.key.unwrap_or_default(), value: record.value })
         })

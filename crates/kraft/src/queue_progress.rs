@@ -84,7 +84,8 @@ impl KafkaMetadata {
     /// `is_complete` says that no voter is lost, so that this metadata knows the last ISRs.
     pub fn convert_queues(&self, logs: &Logs, is_complete: bool, now: TimestampMs) -> Result<Vec<Append>, Obstacle> {
         let state_partitions = self.partitions_of(SHARE_STATE_TOPIC);
-        let (mut states, mut missing) = (ShareStates::default(), vec![]);
+        let mut states = ShareStates::default();
+        let mut missing = vec![];
         for partition in &state_partitions {
             let replicas = logs.get(&id_of(partition));
             match replicas.and_then(|replicas| best(partition, replicas, is_complete)) {
@@ -221,7 +222,8 @@ mod tests {
                 else {
                     panic!("it is the state of a share partition");
                 };
-                let (epoch, start) = (header.partition_leader_epoch, stored.snapshot.unwrap().end_offset());
+                let epoch = header.partition_leader_epoch;
+                let start = stored.snapshot.unwrap().end_offset();
                 lines.push(format!("broker {broker}, offset {offset}, epoch {epoch}: {group_id} at {start}"));
             }
         }

@@ -76,7 +76,9 @@ pub(crate) type Voters = BTreeMap<BrokerId, Vec<(String, HostPort)>>;
 
 pub(crate) fn decode(value: &[u8]) -> Result<Record, Refusal> {
     let reader = &mut Reader(value);
-    let (frame, kind, version) = (reader.varint()?, reader.varint()?, reader.varint()?);
+    let frame = reader.varint()?;
+    let kind = reader.varint()?;
+    let version = reader.varint()?;
     let unknown = || Refusal::UnknownRecord { what: "a metadata record", kind: kind as i64, version: version as i64 };
     if frame != FRAME_VERSION {
         return Err(if frame == 0 { Refusal::OlderRelease } else { unknown() });
@@ -120,7 +122,8 @@ pub(crate) fn decode_voters(value: &[u8]) -> Result<Voters, Refusal> {
         return Err(Refusal::UnknownRecord { what: "a control record", kind: 6, version: version.into() });
     }
     let voters = structs(reader, |reader| {
-        let (id, _directory) = (broker(reader)?, uuid(reader)?);
+        let id = broker(reader)?;
+        let _directory = uuid(reader)?;
         let addresses = structs(reader, |reader| Ok((text(reader)?, address(reader)?)))?;
         reader.take(2 * size_of::<i16>())?;
         skip_tags(reader).map(|()| (id, addresses))
@@ -132,9 +135,12 @@ pub(crate) fn decode_voters(value: &[u8]) -> Result<Voters, Refusal> {
 fn registration(reader: &mut Reader<'_>, version: usize) -> Result<BrokerRegistration, Refusal> {
     let broker_id = broker(reader)?;
     reader.take(usize::from(version >= 2))?;
-    let (incarnation_id, broker_epoch) = (IncarnationId(uuid(reader)?), BrokerEpoch(reader.i64()?));
+    let incarnation_id = IncarnationId(uuid(reader)?);
+    let broker_epoch = BrokerEpoch(reader.i64()?);
     let listeners = structs(reader, |reader| {
-        let (name, HostPort { host, port }, protocol) = (text(reader)?, address(reader)?, reader.i16()?);
+        let name = text(reader)?;
+        let HostPort { host, port } = address(reader)?;
+        let protocol = reader.i16()?;
         let protocol = usize::try_from(protocol).ok().and_then(|index| SECURITY_PROTOCOLS.get(index));
         let security_protocol = (*protocol.ok_or(RecordError::InvalidLength)?).to_owned();
         Ok((name, Endpoint { host, port, security_protocol }))
@@ -166,7 +172,9 @@ fn registration(reader: &mut Reader<'_>, version: usize) -> Result<BrokerRegistr
 }
 
 fn registration_change(reader: &mut Reader<'_>) -> Result<Record, RecordError> {
-    let (id, _epoch, mut log_dirs) = (broker(reader)?, reader.i64()?, vec![]);
+    let id = broker(reader)?;
+    let _epoch = reader.i64()?;
+    let mut log_dirs = vec![];
     reader.tagged_fields(|tag, mut field| {
         if tag == 2 {
             log_dirs = directories(&mut field)?;
@@ -207,7 +215,8 @@ fn partition(reader: &mut Reader<'_>, version: usize) -> Result<PartitionRecord,
 }
 
 fn partition_change(reader: &mut Reader<'_>) -> Result<PartitionChange, RecordError> {
-    let (partition, topic_id) = (PartitionIndex(reader.i32()?), TopicId(uuid(reader)?));
+    let partition = PartitionIndex(reader.i32()?);
+    let topic_id = TopicId(uuid(reader)?);
     let mut change = PartitionChange { topic_id, partition, ..PartitionChange::default() };
     reader.tagged_fields(|tag, mut field| {
         match tag {
@@ -254,12 +263,16 @@ fn mechanism(reader: &mut Reader<'_>) -> Result<ScramMechanism, Refusal> {
 
 fn quota(reader: &mut Reader<'_>) -> Result<Record, RecordError> {
     let owner = structs(reader, |reader| Ok((text(reader)?, reader.text(true)?)))?;
-    let (key, value, is_removed) = (text(reader)?, f64::from_be_bytes(reader.array()?), byte(reader)? != 0);
+    let key = text(reader)?;
+    let value = f64::from_be_bytes(reader.array()?);
+    let is_removed = byte(reader)? != 0;
     Ok(Record::Quota(owner.into_iter().collect(), key, (!is_removed).then_some(value)))
 }
 
 fn token_id(reader: &mut Reader<'_>) -> Result<String, RecordError> {
-    let (_owner, _requester, _renewers) = (text(reader)?, text(reader)?, list(reader, text)?);
+    let _owner = text(reader)?;
+    let _requester = text(reader)?;
+    let _renewers = list(reader, text)?;
     reader.take(3 * size_of::<i64>())?;
     text(reader)
 }

@@ -43,7 +43,8 @@ pub struct Replay {
 impl Replay {
     /// Starts from the snapshot that ends at `end`.
     pub fn from_snapshot(end: LogEnd, snapshot: &Bytes) -> Result<Self, Refusal> {
-        let (mut replay, mut control_types) = (Self::default(), vec![]);
+        let mut replay = Self::default();
+        let mut control_types = vec![];
         for view in batch::batches(snapshot) {
             control_types.extend(replay.apply_batch(snapshot, &view.map_err(batch::RecordError::from)?, 0)?);
         }
@@ -61,7 +62,8 @@ impl Replay {
 
     /// Takes the next segment. Only the last one may end with a torn write.
     pub fn segment(&mut self, base_offset: i64, segment: &Bytes, is_last: bool) -> Result<(), Refusal> {
-        let (mut next_offset, mut position) = (base_offset, 0);
+        let mut next_offset = base_offset;
+        let mut position = 0;
         if self.metadata.end.offset < base_offset {
             return Err(Damage::Discontinued(self.metadata.end.offset).into());
         }
@@ -72,7 +74,8 @@ impl Replay {
                 Err(error) => return Err(batch::RecordError::from(error).into()),
             };
             // No CRC covers a batch's offset and epoch.
-            let (epoch, end) = (view.header.partition_leader_epoch.0, self.metadata.end);
+            let epoch = view.header.partition_leader_epoch.0;
+            let end = self.metadata.end;
             let end_offset = next_offset.checked_add(i64::from(view.header.last_offset_delta) + 1);
             let end_offset = end_offset.filter(|_| view.header.base_offset.value() == next_offset);
             let offset = end_offset.ok_or(Damage::Discontinued(next_offset))?;

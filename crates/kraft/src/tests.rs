@@ -52,7 +52,8 @@ fn topic(name: &str, id: u8) -> Vec<u8> {
 
 /// Broker 1 leads in epoch 5.
 fn partition(id: u8, adding: &[i32]) -> Vec<u8> {
-    let (replicas, numbers) = (ids(&[1, 2]), [1, 5, 9].map(i32::to_be_bytes).concat());
+    let replicas = ids(&[1, 2]);
+    let numbers = [1, 5, 9].map(i32::to_be_bytes).concat();
     record(3, &[&[0; 4], &[id; 16], &replicas, &replicas, &ids(&[]), &ids(adding), &numbers, &[0]])
 }
 
@@ -193,7 +194,8 @@ fn only_a_transaction_that_has_ended_counts() {
 
 #[test]
 fn a_torn_last_write_is_dropped_but_damage_before_it_is_refused() {
-    let (intact, whole) = (File::formed().bytes.len(), File::formed().with([topic("last", 2)]));
+    let intact = File::formed().bytes.len();
+    let whole = File::formed().with([topic("last", 2)]);
     for length in intact..whole.bytes.len() {
         assert_eq!(File { bytes: whole.bytes[..length].to_vec(), ..whole }.import(&[]), "t");
     }
@@ -231,7 +233,8 @@ fn the_metadata_version_tells_kafka_3_from_kafka_4() {
 #[test]
 fn naming_the_same_leader_again_raises_its_epoch() {
     let change = |tagged: &[u8]| record(5, &[&[0; 4], &[1; 16], tagged]);
-    let (same_leader, smaller_isr) = (change(&[1, 1, 4, 0, 0, 0, 1]), change(&[1, 0, 5, 2, 0, 0, 0, 1]));
+    let same_leader = change(&[1, 1, 4, 0, 0, 0, 1]);
+    let smaller_isr = change(&[1, 0, 5, 2, 0, 0, 0, 1]);
     let metadata = File::formed().with([same_leader, smaller_isr]).read().expect("valid");
     let found = &metadata.topics[&metadata.topic_ids["t"]].partitions[&0];
     assert_eq!((found.leader_epoch.0, found.partition_epoch.0, &found.isr[..]), (6, 11, &[BrokerId(1)][..]));
@@ -258,8 +261,8 @@ fn the_log_continues_a_complete_snapshot_with_its_voters() {
 fn a_coordinator_record_of_an_unknown_version_is_refused_until_it_is_deleted() {
     let key = [0, 2, 0, 1, b'g'];
     let refusals = |log: &File| {
-        let (mut internal, mut converted) =
-            (InternalLog::of("__consumer_offsets").expect("known"), Converted::default());
+        let mut internal = InternalLog::of("__consumer_offsets").expect("known");
+        let mut converted = Converted::default();
         internal.segment(&log.bytes.clone().into());
         internal.finish("__consumer_offsets-0", &Options::default(), &mut converted);
         converted.refusals.iter().map(ToString::to_string).collect::<String>()

@@ -52,7 +52,8 @@ mod tests {
 
     /// What a timeout of 2 seconds becomes after these gaps.
     fn timeout_after(gaps_ms: &[i64]) -> i64 {
-        let (mut delays, mut now_ms) = (DelayEstimator::default(), 0);
+        let mut delays = DelayEstimator::default();
+        let mut now_ms = 0;
         for gap_ms in gaps_ms {
             now_ms += gap_ms;
             delays.observe(*gap_ms, 2000, now_ms);

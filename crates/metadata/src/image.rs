@@ -223,7 +223,9 @@ impl ClusterImage {
         }
         for (resource, configs) in self.configs.iter() {
             for (name, value) in configs.iter() {
-                let (resource, name, value) = (resource.clone(), name.clone(), Some(value.clone()));
+                let resource = resource.clone();
+                let name = name.clone();
+                let value = Some(value.clone());
                 records.push(MetadataRecord::Config { resource, name, value });
             }
         }
@@ -250,7 +252,8 @@ impl ClusterImage {
         }
         for user in self.scram_credentials.users() {
             for (mechanism, credential) in self.scram_credentials.of_user(user) {
-                let (user, credential) = (user.to_owned(), Some(credential.clone()));
+                let user = user.to_owned();
+                let credential = Some(credential.clone());
                 records.push(MetadataRecord::ScramCredential { user, mechanism, credential });
             }
         }

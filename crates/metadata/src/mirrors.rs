@@ -179,7 +179,8 @@ impl MirrorsImage {
         for (name, image) in &self.by_name {
             let mirror = || name.clone();
             records.push(MirrorRecord::Settings { mirror: mirror(), settings: Some(image.settings.clone().into()) });
-            let (promoted, owned) = (image.promoted.iter(), image.owned.keys().cloned());
+            let promoted = image.promoted.iter();
+            let owned = image.owned.keys().cloned();
             records.extend(promoted.map(|(topic, ends)| MirrorRecord::Promoted {
                 mirror: mirror(),
                 topic: topic.clone(),

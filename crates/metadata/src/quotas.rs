@@ -218,7 +218,8 @@ mod tests {
     #[test]
     fn the_most_specific_entity_with_the_key_applies() {
         use EntityName::{Absent, Default, Named};
-        let (alice, app) = (|| Named("alice".to_owned()), || Named("app".to_owned()));
+        let alice = || Named("alice".to_owned());
+        let app = || Named("app".to_owned());
         let precedence = [
             (alice(), app(), true, true),
             (alice(), Default, true, true),

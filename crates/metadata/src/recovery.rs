@@ -252,7 +252,8 @@ mod tests {
 
     #[test]
     fn only_the_records_of_finalized_levels_are_used() {
-        let (recovery, mut image) = (Recovery { voters: brokers(&[1, 2]), ..Recovery::default() }, surviving());
+        let recovery = Recovery { voters: brokers(&[1, 2]), ..Recovery::default() };
+        let mut image = surviving();
         assert!(recovery.image(&image).unwrap().voters.is_empty());
         image.replay(&MetadataRecord::FeatureLevel { name: CONTROLLER_VERSION.name.to_owned(), level: 1 });
         assert_eq!(*recovery.image(&image).unwrap().voters, recovery.voters);

@@ -381,7 +381,8 @@ impl RemoteLog {
     /// Whether `id` has the offsets of several adjacent segments, and the leader epoch of the last one.
     #[must_use]
     pub fn can_merge(&self, id: SegmentId) -> bool {
-        let (first, mut next_offset) = (self.index_from(id.base_offset), id.base_offset);
+        let first = self.index_from(id.base_offset);
+        let mut next_offset = id.base_offset;
         for index in first..self.segments.len() {
             let part = self.segments[index].id;
             if part.base_offset != next_offset || id.end_offset < part.end_offset {
@@ -424,7 +425,9 @@ impl RemoteLog {
 
     /// Returns the number of replaced segments. It works from the end, which most merges are close to.
     fn merge(&mut self, merged: RemoteSegment) -> usize {
-        let (first, mut later, mut count) = (self.index_from(merged.id.base_offset), vec![], 0);
+        let first = self.index_from(merged.id.base_offset);
+        let mut later = vec![];
+        let mut count = 0;
         while first < self.segments.len()
             && let Some(segment) = self.segments.pop_back()
         {

@@ -70,13 +70,16 @@ pub async fn assess(
 
 impl Assessor<'_> {
     fn add(&mut self, is_carried_over: bool, kind: &str, name: &str, detail: impl ToString) {
-        let (kind, name, detail) = (kind.to_owned(), name.to_owned(), detail.to_string());
+        let kind = kind.to_owned();
+        let name = name.to_owned();
+        let detail = detail.to_string();
         self.assessment.findings.push(Finding { kind, name, is_carried_over, detail });
     }
 
     fn topics(&mut self, selection: &Selection) -> Result<(), Failure> {
         for topic in &selection.topics {
-            let (here, there) = (self.replicas(topic.replication_factor), topic.replication_factor);
+            let here = self.replicas(topic.replication_factor);
+            let there = topic.replication_factor;
             let fewer = if here < there.into() { format!(" instead of {there}") } else { String::new() };
             self.add(
                 true,
@@ -166,7 +169,8 @@ impl Assessor<'_> {
     }
 
     async fn passwords(&mut self) -> Result<(), Failure> {
-        let (users, image) = (self.source.users().await?, self.node.image());
+        let users = self.source.users().await?;
+        let image = self.node.image();
         for user in &users {
             let exists = image.scram_credentials.of_user(user).next().is_some();
             let advice = if exists { "a user of this name exists here" } else { "set it with `vltava users create`" };
@@ -188,7 +192,8 @@ impl Assessor<'_> {
     }
 
     async fn broker_settings(&mut self) -> Result<(), Failure> {
-        let (broker, image) = (self.source.broker_ids().first().copied(), self.node.image());
+        let broker = self.source.broker_ids().first().copied();
+        let image = self.node.image();
         let name = broker.unwrap_or_default().to_string();
         let mut described =
             self.source.configs(broker, ConfigResourceType::Broker, &[&name]).await?.pop().unwrap_or_default();
@@ -196,7 +201,8 @@ impl Assessor<'_> {
         described.configs.sort_by(|one, other| one.name.cmp(&other.name));
         for entry in described.configs.iter().filter(|entry| entry.config_source != ConfigSource::Default.code()) {
             let name = entry.name.as_str();
-            let (config, here) = (broker_config(name), self.node.configs(&image).broker_value(name).value);
+            let config = broker_config(name);
+            let here = self.node.configs(&image).broker_value(name).value;
             let detail = match (config, entry.value.as_deref()) {
                 _ if PLACEMENT.iter().any(|start| name.starts_with(start)) => continue,
                 (Some(config), _) if config.is_sensitive() => "a secret, which cannot be read".to_owned(),

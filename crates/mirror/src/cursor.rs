@@ -161,7 +161,8 @@ impl Cursor {
 
     /// Decides on the response to a fetch at [`Cursor::fetch_offset`].
     pub fn accept(&self, local: &Local, fetched: Fetched) -> Result<Accepted, Divergence> {
-        let (end, source) = (local.log_end_offset, fetched.offsets);
+        let end = local.log_end_offset;
+        let source = fetched.offsets;
         if let Some(to) = fetched.diverging_offset {
             return Err(Divergence::Truncated { to, copied: end });
         }

@@ -95,7 +95,9 @@ fn due(assignment: &Assignment, source: &Source) -> Vec<Wanted> {
         let state = partition.state.lock();
         let is_copied =
             !source.settings.is_paused && position.phase == Phase::Mirroring && state.stop_reason().is_none();
-        let (cursor, served_at, is_due) = (state.cursor.clone(), state.served_at, state.retry_at <= Some(now));
+        let cursor = state.cursor.clone();
+        let served_at = state.served_at;
+        let is_due = state.retry_at <= Some(now);
         drop(state);
         is_due.then_some((served_at, Wanted { partition, route, position, cursor, is_copied }))
     });
@@ -114,7 +116,8 @@ async fn locate(link: &Link, source: &mut Source, assignment: &Assignment) -> Re
         false => vec![Ok(Offset(0)); routes.len()],
     };
     for ((wanted, remote_end), offsets) in all.iter().zip(remote_ends).zip(source.offsets(&routes).await?) {
-        let (partition, local) = (&wanted.partition, &wanted.position);
+        let partition = &wanted.partition;
+        let local = &wanted.position;
         let locate = |(remote_end, offsets): (Offset, Range<Offset>)| {
             let cursor = &mut partition.state.lock().cursor;
             let is_stale = wanted.lookahead().is_none_or(|it| it.is_overtaken(offsets.start));
@@ -284,7 +287,8 @@ impl Wanted {
     /// Appends what the cursor accepts, and follows the source's log start offset. Waits for the disk.
     fn append(&self, fetched: Fetched) -> Result<Option<Appended>, Failure> {
         let Self { partition, position: MirrorPosition { offsets, .. }, .. } = self;
-        let (source_start, received_at) = (fetched.offsets.start, fetched.received_at);
+        let source_start = fetched.offsets.start;
+        let received_at = fetched.received_at;
         let Some(local) = self.local()? else {
             partition.state.lock().retry_at = Some(received_at + BACKOFF);
             return Ok(None);
@@ -306,7 +310,8 @@ impl Wanted {
             }
         }
         // First, so that nobody reads across skipped offsets.
-        let (is_continued, start) = (accepted.cursor.step == Step::Copy, source_start.min(offsets.high_watermark));
+        let is_continued = accepted.cursor.step == Step::Copy;
+        let start = source_start.min(offsets.high_watermark);
         if is_continued && self.position.log_start_offset < start {
             if self.position.is_tiered {
                 let mut state = partition.state.lock();
@@ -352,7 +357,8 @@ impl Wanted {
     /// `None` while the last batch is being downloaded from the object store.
     fn local(&self) -> Result<Option<Local>, Failure> {
         let Self { partition, position, .. } = self;
-        let (leader_epoch, log_end_offset) = (partition.leader_epoch, position.offsets.log_end_offset);
+        let leader_epoch = partition.leader_epoch;
+        let log_end_offset = position.offsets.log_end_offset;
         let offset = log_end_offset.plus(-1);
         let last = if self.cursor.step != Step::Compare {
             Ok(Some(Bytes::new()))

@@ -105,7 +105,8 @@ struct Pass<'a> {
 }
 
 pub async fn run(link: Arc<Link>, mut source: Source) {
-    let (interval, mut renew_at) = (link.node.config.groups.offsets_retention / RENEWALS_PER_RETENTION, Instant::now());
+    let interval = link.node.config.groups.offsets_retention / RENEWALS_PER_RETENTION;
+    let mut renew_at = Instant::now();
     loop {
         let started = Instant::now();
         let occasion = if started < renew_at { Occasion::Change } else { Occasion::Renewal };
@@ -127,7 +128,8 @@ pub async fn run(link: Arc<Link>, mut source: Source) {
 }
 
 pub async fn copy(link: &Link, source: &mut Source, occasion: Occasion<'_>) -> Result<CopiedOffsets, Failure> {
-    let (node, _turn) = (&*link.node, link.offsets_turn.lock().await);
+    let node = &*link.node;
+    let _turn = link.offsets_turn.lock().await;
     if node.image().topic_id(CONSUMER_OFFSETS_TOPIC).is_none() {
         node.groups.create_offsets_topic().await;
     }
@@ -290,7 +292,8 @@ impl<'a> Pass<'a> {
     async fn commit_all(&mut self, groups: &[(ListedGroup, Vec<Committed>)]) -> Result<(), Failure> {
         let offsets = groups.iter().flat_map(|(_, offsets)| offsets);
         let partitions = offsets.filter_map(|offset| self.partition(&offset.topic, offset.partition)).collect();
-        let (ends, mut outcome) = (self.high_watermarks(partitions).await, Ok(()));
+        let ends = self.high_watermarks(partitions).await;
+        let mut outcome = Ok(());
         for groups in groups.chunks(GROUPS_PER_REQUEST) {
             let copies: Vec<_> = groups.iter().map(|(group, offsets)| self.copy_group(group, offsets, &ends)).collect();
             for ((group, _), copied) in groups.iter().zip(join_all(copies).await) {

@@ -30,7 +30,8 @@ struct Inventory<'a> {
 
 /// For the topics of `survey`. A kind that cannot be read is named with the reason.
 pub async fn take(link: &Link, source: &mut Source, selection: &Selection, survey: &Survey) -> BTreeSet<Omission> {
-    let (image, mut omissions) = (link.node.image(), BTreeSet::new());
+    let image = link.node.image();
+    let mut omissions = BTreeSet::new();
     let mut inventory = Inventory { node: &link.node, image: &image, name: &link.name, source, selection, survey };
     for &kind in Kind::ALL {
         let found = match kind {
@@ -100,7 +101,8 @@ impl Inventory<'_> {
         let is_elsewhere =
             |topic: &str| self.selection.metadata.contains_key(topic) && !self.survey.topics.contains_key(topic);
         wanted.retain(|acl| acl.resource_type != ResourceType::Topic || !is_elsewhere(&acl.resource_name));
-        let (ours, theirs) = (&self.node.image().acls, AclSet::from_iter(wanted.iter().cloned()));
+        let ours = &self.node.image().acls;
+        let theirs = AclSet::from_iter(wanted.iter().cloned());
         let missing = wanted.iter().filter(|acl| !ours.contains(acl));
         let (noticed, others): (Vec<_>, Vec<_>) = missing.partition(|acl| {
             self.node.authorizer.as_ref().is_some_and(|here| changes_rights(acl, &theirs, here, ours))

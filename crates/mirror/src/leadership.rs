@@ -80,7 +80,8 @@ fn abort_transactions(partition: &LedPartition) {
     let Some(position) = partition.position().filter(|position| position.phase == Phase::Aborting) else { return };
     for open in position.open_transactions {
         let marker = abort_marker(&open);
-        let (name, first_offset) = (partition.replica.name(), open.current_txn_first_offset.map(|offset| offset.0));
+        let name = partition.replica.name();
+        let first_offset = open.current_txn_first_offset.map(|offset| offset.0);
         match partition.replica.append_marker(&marker, partition.leader_epoch) {
             Ok(_) => tracing::warn!(partition = %name, first_offset, "a forced promotion aborted a transaction"),
             Err(error) => {

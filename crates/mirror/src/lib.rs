@@ -73,8 +73,8 @@ impl Mirrors {
         registry: Box<dyn Registry>,
         authorizer: Option<Authorizer>,
     ) -> Self {
-        let (node, links) =
-            (Arc::new(Node { config, controller, replicas, groups, registry, authorizer }), Links::default());
+        let node = Arc::new(Node { config, controller, replicas, groups, registry, authorizer });
+        let links = Links::default();
         Self { _task: Task::spawn(follow_images(Arc::clone(&node), Arc::clone(&links))), node, links }
     }
 }

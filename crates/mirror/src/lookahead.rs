@@ -86,7 +86,8 @@ impl Lookahead {
     /// Takes the source's batches from the end of the copy or from [`Lookahead::search_offset`].
     pub fn search(&mut self, batches: &[Batch]) -> Result<(), Divergence> {
         for batch in batches {
-            let (header, producer) = (&batch.header, batch.header.producer_id);
+            let header = &batch.header;
+            let producer = batch.header.producer_id;
             if header.base_offset < self.next_offset {
                 continue;
             }
@@ -132,7 +133,8 @@ impl Lookahead {
 
     /// The batch as it is stored here.
     pub fn settle(&self, batch: &Batch) -> Batch {
-        let (header, producer) = (&batch.header, batch.header.producer_id);
+        let header = &batch.header;
+        let producer = batch.header.producer_id;
         let last = self.unmarked.range(..=(producer, header.base_offset)).next_back();
         let own = last.filter(|(transaction, end)| transaction.0 == producer && header.base_offset < **end);
         match own.and_then(|(transaction, _)| self.outcomes.get(transaction)).filter(|_| self.may_lack_marker(header)) {

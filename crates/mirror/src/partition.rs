@@ -128,7 +128,8 @@ impl LedPartition {
     /// Records why fetched records are not appended. The other partitions go first in the next fetch.
     pub fn hold(&self, reason: String) {
         self.fail(reason);
-        let (mut state, now) = (self.state.lock(), Instant::now());
+        let mut state = self.state.lock();
+        let now = Instant::now();
         (state.served_at, state.retry_at) = (Some(now), Some(now + HOLD_BACKOFF));
     }
 
@@ -146,7 +147,9 @@ impl LedPartition {
 
     /// Offline if this broker no longer serves the partition.
     pub fn status(&self, is_paused: bool) -> PartitionStatus {
-        let (topic, partition, leader_epoch) = (self.topic_name().to_owned(), self.index(), self.leader_epoch.value());
+        let topic = self.topic_name().to_owned();
+        let partition = self.index();
+        let leader_epoch = self.leader_epoch.value();
         PartitionStatus { topic, partition, leader_epoch, ..self.progress(is_paused).unwrap_or_default() }
     }
 

@@ -113,7 +113,8 @@ impl Mirrors {
             }
             Action::OffsetChecksums { pattern } => {
                 let mut source = self.link(&image, name)?.1;
-                let (pattern, topics) = (TopicPattern::new(&pattern)?, image.mirrors.topics_of(name));
+                let pattern = TopicPattern::new(&pattern)?;
+                let topics = image.mirrors.topics_of(name);
                 let topics = topics.filter_map(|(id, _)| image.topic_name(id)).filter(|topic| pattern.matches(topic));
                 let topics = topics.collect();
                 return Ok(json!(groups::checksums(&mut source, &topics).await?));
@@ -135,7 +136,8 @@ impl Mirrors {
                 MirrorChange::Create(settings.into())
             }
             Action::Update(settings) => {
-                let (has_source, after) = (settings.source.is_some(), apply(current()?, settings)?);
+                let has_source = settings.source.is_some();
+                let after = apply(current()?, settings)?;
                 let after = if has_source { self.identify(after).await? } else { after };
                 MirrorChange::Update { before: current()?.into(), after: after.into() }
             }
@@ -215,7 +217,8 @@ impl Mirrors {
     }
 
     fn status(&self, image: &ClusterImage, name: &str, mirror: &MirrorImage) -> MirrorStatus {
-        let (settings, link) = (&mirror.settings, self.links.lock().get(name).cloned());
+        let settings = &mirror.settings;
+        let link = self.links.lock().get(name).cloned();
         let offsets_read_at = link.as_ref().and_then(|link| *link.offsets_read_at.lock());
         let (partitions, notes) = link.map(|link| (link.partitions(), link.notes())).unwrap_or_default();
         let topics = image.mirrors.topics_of(name).filter_map(|(id, _)| image.topic(id));

@@ -88,7 +88,8 @@ pub async fn judge(
     topics: &[&str],
     may_copy: bool,
 ) -> Verdict {
-    let (image, source_id) = (node.image(), TopicId::from_wire(registry.topic_id));
+    let image = node.image();
+    let source_id = TopicId::from_wire(registry.topic_id);
     let local = image.topic_id(SCHEMAS_TOPIC);
     let copy = local.and_then(|id| image.mirrors.topics.get(&id));
     let is_copied_by_another = copy.is_some_and(|copy| !source_id.is_zero() && copy.source_topic_id == source_id);
@@ -234,7 +235,8 @@ impl Subjects {
         let indexes = scopes.iter().find_map(|scope| self.message_indexes.get(*scope)).filter(|_| version.may_have_map);
         let kind = indexes.map_or_else(|| version.schema_type.clone(), |it| format!("{} {it}", version.schema_type));
         let mut theirs = BTreeSet::from([(kind.as_str(), version.checksum)]);
-        let (mut open, mut seen) = (Vec::from_iter(&version.references), BTreeSet::new());
+        let mut open = Vec::from_iter(&version.references);
+        let mut seen = BTreeSet::new();
         while let Some(reference @ (name, key)) = open.pop() {
             let Some(found) = self.versions.get(&owner(&key.0)).and_then(|it| it.get(key)) else { return false };
             if seen.insert(reference) {

@@ -36,7 +36,9 @@ pub async fn run(link: Arc<Link>, mut source: Source) {
 
 /// Copies what the mirror's settings ask for. Returns warnings about what cannot be copied.
 pub async fn follow(link: &Link, source: &mut Source) -> Result<Vec<String>, Failure> {
-    let (image, settings, mut warnings) = (link.node.image(), Arc::clone(&source.settings), vec![]);
+    let image = link.node.image();
+    let settings = Arc::clone(&source.settings);
+    let mut warnings = vec![];
     let is_wanted = (settings.copies_acls || settings.copies_quotas) && !settings.is_paused;
     let Some(mirror) = image.mirrors.by_name.get(&link.name).filter(|_| is_wanted) else { return Ok(warnings) };
     source.metadata(Some(vec![])).await?;
@@ -71,12 +73,15 @@ pub async fn wanted_acls(
     warnings: &mut Vec<String>,
 ) -> Result<Option<BTreeSet<AclBinding>>, Failure> {
     let Some(acls) = source.acls(warnings).await? else { return Ok(None) };
-    let (theirs, image, settings) = (source.metadata(None).await?, node.image(), Arc::clone(&source.settings));
+    let theirs = source.metadata(None).await?;
+    let image = node.image();
+    let settings = Arc::clone(&source.settings);
     let mirror = image.mirrors.by_name.get(name).cloned().unwrap_or_default();
     if node.authorizer.is_none() {
         warnings.push("ACLs are not enforced here until authorizer.class.name is set".to_owned());
     }
-    let (included, excluded) = (TopicPattern::new(&settings.topics)?, TopicPattern::new(&settings.exclude)?);
+    let included = TopicPattern::new(&settings.topics)?;
+    let excluded = TopicPattern::new(&settings.exclude)?;
     let is_mirrored = |topic: &str| match image.topic_id(topic).filter(|_| !BROKER_TOPICS.contains(&topic)) {
         Some(id) => {
             mirror.promoted.contains_key(topic) || image.mirrors.topics.get(&id).is_some_and(|it| it.mirror == name)
@@ -94,7 +99,8 @@ pub async fn wanted_acls(
             .any(|topic| !BROKER_TOPICS.contains(&topic.as_str()) && !is_mirrored(topic)),
         is_open_without_acls: node.authorizer.as_ref().is_some_and(|it| it.allow_everyone_if_no_acl_found),
     };
-    let (too_wide, mut names) = (sharing.take_too_wide(&mut acls, warnings), Names::new());
+    let too_wide = sharing.take_too_wide(&mut acls, warnings);
+    let mut names = Names::new();
     if too_wide.iter().any(|acl| acl.resource_type == ResourceType::Group) {
         names.insert(ResourceType::Group, groups::readers(source, &is_mirrored).await?);
     }

@@ -177,7 +177,8 @@ impl Source {
             }
             failure
         })?;
-        let (found, expected) = (metadata.cluster_id.unwrap_or_default(), &self.settings.source_cluster_id);
+        let found = metadata.cluster_id.unwrap_or_default();
+        let expected = &self.settings.source_cluster_id;
         if !expected.is_empty() && found.as_str() != expected {
             return Err(Failure::new(format!("this is cluster {found}, but the mirror copies cluster {expected}")));
         }

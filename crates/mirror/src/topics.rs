@@ -83,14 +83,16 @@ pub async fn survey(
     let mut survey = Survey { warnings: selection.warnings(), skipped: selection.skipped.clone(), ..Survey::default() };
     survey.skipped.retain(|topic, _| pattern.matches(topic));
     let topics = selection.topics.iter().filter(|topic| pattern.matches(&topic.name));
-    let (runs, mut found) =
-        (by_leader(topics.flat_map(|topic| routes(&selection.metadata[&topic.name]).into_values())), BTreeMap::new());
+    let runs = by_leader(topics.flat_map(|topic| routes(&selection.metadata[&topic.name]).into_values()));
+    let mut found = BTreeMap::new();
     for run in runs {
         let run: Vec<&Route> = run.iter().collect();
-        let (stable, offsets) = (source.last_stable_offsets(&run).await?, source.offsets(&run).await?);
+        let stable = source.last_stable_offsets(&run).await?;
+        let offsets = source.offsets(&run).await?;
         for ((route, stable), offsets) in run.into_iter().zip(stable).zip(offsets) {
             let named = |failure: Failure| failure.context(format!("{}-{}", route.topic, route.partition));
-            let (last_stable_offset, offsets) = (stable.map_err(named)?.0, offsets.map_err(named)?);
+            let last_stable_offset = stable.map_err(named)?.0;
+            let offsets = offsets.map_err(named)?;
             let offsets =
                 SourceOffsets { log_start_offset: offsets.start.0, last_stable_offset, high_watermark: offsets.end.0 };
             found.insert((route.topic.to_string(), route.partition), offsets);
@@ -110,9 +112,10 @@ pub async fn select(
     source: &mut Source,
     leaves_behind: &BTreeSet<Kind>,
 ) -> Result<Selection, Failure> {
-    let (included, excluded) =
-        (TopicPattern::new(&source.settings.topics)?, TopicPattern::new(&source.settings.exclude)?);
-    let (metadata, image) = (source.metadata(None).await?, node.image());
+    let included = TopicPattern::new(&source.settings.topics)?;
+    let excluded = TopicPattern::new(&source.settings.exclude)?;
+    let metadata = source.metadata(None).await?;
+    let image = node.image();
     let mut selection = Selection::default();
     let mut names = vec![];
     let leaves_schemas = leaves_behind.contains(&Kind::Schemas);

@@ -172,7 +172,8 @@ impl Reader<'_> {
 
     /// Reads until the stream has a record or has reached `end`.
     async fn fill(&mut self, stream: &mut Stream, end: Offset) -> Result<(), Failure> {
-        let (mut attempts, mut advanced_at) = (0, Instant::now());
+        let mut attempts = 0;
+        let mut advanced_at = Instant::now();
         while stream.digests.is_empty() && stream.next_offset < end {
             attempts += 1;
             match self.read(stream, advanced_at.elapsed() < MAX_DOWNLOAD_TIME).await {
@@ -189,9 +190,11 @@ impl Reader<'_> {
     }
 
     async fn read(&mut self, stream: &mut Stream, may_wait: bool) -> Result<Read, Failure> {
-        let (offset, isolation) = (stream.next_offset, Isolation::ReadCommitted);
+        let offset = stream.next_offset;
+        let isolation = Isolation::ReadCommitted;
         let (records, aborted, last_stable_offset) = if stream.side == Side::Source {
-            let (route, started) = (self.route().await?, Instant::now());
+            let route = self.route().await?;
+            let started = Instant::now();
             let limits = FetchLimits { isolation, max_bytes: READ_BYTES, max_wait_ms: 0 };
             let data = self.source.fetch(&[(&route, offset, LeaderEpoch::NONE)], limits).await?.pop();
             let Some(data) = data.transpose()? else { return Ok(Read::Done) };

@@ -153,7 +153,9 @@ fn record(event: Event) {
     let record = Record::new(&event, recorder.node_id.value(), clock::now().value());
     let (entry, to_log) = recorder.history.lock().record(event.kind.name, record, Instant::now());
     if let Some(omitted) = to_log {
-        let (kind, omitted, text) = (event.kind.name, Some(omitted).filter(|count| *count > 0), entry.record.text());
+        let kind = event.kind.name;
+        let omitted = Some(omitted).filter(|count| *count > 0);
+        let text = entry.record.text();
         if event.kind.is_warning {
             warn!(kind, omitted, "{text}");
         } else {

@@ -72,7 +72,8 @@ struct Inbox {
 
 impl import::Handler for Inbox {
     fn announce(&self, announcement: Announcement) {
-        let ((node_id, report), mut reports) = (from_wire(announcement), self.reports.lock());
+        let (node_id, report) = from_wire(announcement);
+        let mut reports = self.reports.lock();
         if reports.len() < MAX_REPORTS || reports.contains_key(&node_id) {
             reports.insert(node_id, (Instant::now(), report));
         }
@@ -86,7 +87,8 @@ impl import::Handler for Inbox {
 impl Exchange {
     pub async fn open(config: &BrokerConfig, security: &Security, member: Member) -> anyhow::Result<Self> {
         let Member { report, voters, own_address, is_voter, answerer } = member;
-        let (node_id, inbox) = (config.node_id, Arc::<Inbox>::default());
+        let node_id = config.node_id;
+        let inbox = Arc::<Inbox>::default();
         let mut tasks = if is_voter && !voters.is_empty() { listen(config, security, &inbox).await? } else { vec![] };
         let announcement = to_wire(node_id, &report);
         tasks.extend(voters.iter().map(|voter| task::spawn(keep_announcing(voter.clone(), announcement.clone()))));
@@ -183,7 +185,7 @@ fn to_wire(node_id: BrokerId, report: &Report) -> Announcement {
 
 fn from_wire(announcement: Announcement) -> (BrokerId, Report) {
     let Announcement { node_id, cluster_id, last_epoch, end_offset, min_insync_replicas, lost_nodes } = announcement;
-    let (log_end, lost) =
-        (LogEnd { epoch: last_epoch, offset: end_offset }, lost_nodes.into_iter().map(BrokerId).collect());
+    let log_end = LogEnd { epoch: last_epoch, offset: end_offset };
+    let lost = lost_nodes.into_iter().map(BrokerId).collect();
     (BrokerId(node_id), Report { cluster_id, log_end, min_insync_replicas, lost })
 }

@@ -18,7 +18,8 @@ pub struct Histogram {
 
 impl Histograms {
     pub fn read(family: impl Metric) -> Self {
-        let (mut registry, mut encoded) = (Registry::default(), String::new());
+        let mut registry = Registry::default();
+        let mut encoded = String::new();
         registry.register("duration", "", family);
         text::encode(&mut encoded, &registry).expect("writing to a string does not fail");
         let mut histograms = Self::default();
@@ -63,7 +64,8 @@ impl Histogram {
     /// As PromQL's `histogram_quantile`: linear within a bucket, and at most the highest finite bound.
     pub fn quantile(&self, rank: f64) -> f64 {
         let wanted = rank * self.count() as f64;
-        let (mut lower, mut below) = (0.0, 0);
+        let mut lower = 0.0;
+        let mut below = 0;
         for &(upper, count) in &self.buckets {
             if count > 0 && count as f64 >= wanted {
                 let share = (wanted - below as f64) / (count - below) as f64;

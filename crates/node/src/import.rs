@@ -190,7 +190,8 @@ fn take_over(examination: &Examination, founding: Option<&Founding>) -> anyhow::
     let broker_epoch = metadata.broker(config.node_id).map_or(BrokerEpoch::NONE, |broker| broker.broker_epoch);
     let is_tiered = &|topic: &str| metadata.is_tiered(topic);
     let plan = LinkPlan { broker_epoch, is_left_out: &vltava_kraft::is_left_out, is_tiered };
-    let (mut directories, member) = (examination.directories.clone(), quorum_config(config, IncarnationId::ZERO));
+    let mut directories = examination.directories.clone();
+    let member = quorum_config(config, IncarnationId::ZERO);
     let mut convert = || {
         directories.iter_mut().try_for_each(KafkaDirectory::move_originals)?;
         directories.iter().try_for_each(|directory| directory.link_and_append(&plan, &appends))?;
@@ -211,7 +212,8 @@ fn take_over(examination: &Examination, founding: Option<&Founding>) -> anyhow::
 fn first_image(examination: &Examination, founding: &Founding) -> anyhow::Result<ClusterImage> {
     let converted = examination.convert(founding.min_insync_replicas);
     examination.check(&converted)?;
-    let (voters, lost) = (BTreeSet::from_iter(examination.voters().into_keys()), &examination.lost);
+    let voters = BTreeSet::from_iter(examination.voters().into_keys());
+    let lost = &examination.lost;
     let mut recovery = Recovery::default();
     (recovery.is_complete, recovery.nonce) = (voters.is_disjoint(lost), random::u64());
     recovery.lost_brokers.clone_from(lost);

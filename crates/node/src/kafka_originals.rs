@@ -22,7 +22,8 @@ impl KafkaOriginals {
     /// Runs until the import is finalized.
     pub(super) async fn measure(self, paths: Vec<PathBuf>) {
         for check in 0.. {
-            let (paths, known) = (paths.clone(), self.0.lock().filter(|_| check % CHECKS_PER_MEASUREMENT != 0));
+            let paths = paths.clone();
+            let known = self.0.lock().filter(|_| check % CHECKS_PER_MEASUREMENT != 0);
             let held_bytes = task::blocking(move || {
                 let directories = paths.iter().filter_map(|path| KafkaDirectory::new(path, true).ok());
                 let kept = directories.filter(|it| matches!(it.stage(), Some(Stage::Imported | Stage::Finalizing)));

@@ -403,7 +403,8 @@ async fn listen_for_nodes(
     for NodeListener { name, bind, .. } in config.node_listeners() {
         let Some(bind) = bind.filter(|_| config.listener(&name).is_none()) else { continue };
         let (gate, socket) = bind_for_nodes(security, acceptor, &name, &bind).await?;
-        let (clients, listener) = (Arc::clone(clients), Arc::clone(security.listener(&name).expect("it has a gate")));
+        let clients = Arc::clone(clients);
+        let listener = Arc::clone(security.listener(&name).expect("it has a gate"));
         let accepting = gate.accept_nodes_and(socket, |connection, from| async move {
             clients.serve(&listener, connection, from).await
         });

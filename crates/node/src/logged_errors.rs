@@ -111,7 +111,9 @@ impl<S: Subscriber> Layer<S> for ErrorRecorder {
 
 impl LoggedError {
     fn of(event: &Event<'_>) -> Self {
-        let (mut parts, mut partition, mut is_disk_full) = (vec![], None, false);
+        let mut parts = vec![];
+        let mut partition = None;
+        let mut is_disk_full = false;
         event.record(&mut |field: &Field, value: &dyn Debug| match field.name() {
             "message" => parts.insert(0, format!("{value:?}")),
             "partition" => partition = Some(format!("{value:?}").replace('"', "")),

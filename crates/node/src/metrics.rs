@@ -376,7 +376,8 @@ fn group_lags(out: &mut Out<'_, '_>, broker: &Broker) -> fmt::Result {
 fn transactions(out: &mut Out<'_, '_>, broker: &Broker) -> fmt::Result {
     let hosted = broker.replicas.partitions();
     let open = hosted.iter().filter_map(|partition| {
-        let (open, name) = (partition.open_transactions()?, partition.name());
+        let open = partition.open_transactions()?;
+        let name = partition.name();
         Some((PartitionLabels { topic: name.topic.clone(), partition: name.partition.value() }, open))
     });
     let open: Vec<_> = open.collect();
@@ -428,8 +429,8 @@ fn log_directories(out: &mut Out<'_, '_>, directories: &[LogDirStatus]) -> fmt::
 }
 
 fn journals(out: &mut Out<'_, '_>, broker: &Broker) -> fmt::Result {
-    let (disks, of) =
-        (broker.replicas.disks(), |dir: &LogDir| DirectoryLabel { log_dir: dir.path().display().to_string() });
+    let disks = broker.replicas.disks();
+    let of = |dir: &LogDir| DirectoryLabel { log_dir: dir.path().display().to_string() };
     out.family("vltava_journal_size_bytes", "Size of a log directory's journal files", disks, |disk| {
         (of(&disk.log_dir), disk.log_dir.journal().size_bytes().cast_signed())
     })?;

@@ -31,7 +31,9 @@ pub fn check(config: &BrokerConfig) -> anyhow::Result<Layout> {
     }
     let paths: BTreeSet<&PathBuf> = config.log_dirs.iter().chain([&config.metadata_log_dir]).collect();
     check_access(&paths)?;
-    let (mut with_metadata, mut with_partitions, mut unreadable) = (vec![], None, None);
+    let mut with_metadata = vec![];
+    let mut with_partitions = None;
+    let mut unreadable = None;
     // The node's other directories may be Kafka's meanwhile, which calls for different advice.
     paths.iter().try_for_each(|path| check_no_interrupted_import(path, Stage::of(path).ok().flatten()))?;
     check_no_zookeeper_broker(config)?;
@@ -94,7 +96,9 @@ fn check_journal_dir(config: &BrokerConfig) -> anyhow::Result<()> {
     let journal_dir = journal_dir(config).and_then(|path| std::path::absolute(path).ok());
     for log_dir in &config.log_dirs {
         let Some(last) = LastJournalDir::of(log_dir, journal_dir.as_deref()) else { continue };
-        let (path, before, record) = (last.path.display(), last.mount_point.display(), last.record.display());
+        let path = last.path.display();
+        let before = last.mount_point.display();
+        let record = last.record.display();
         let now = last.current_mount_point.as_ref().unwrap_or(&last.mount_point);
         let remedy = if *now == last.mount_point {
             "Repair or put back the volume of the last run".to_owned()

@@ -63,11 +63,13 @@ pub fn preview(config: BrokerConfig, release: Release, output: &Output) -> anyho
         !directories.is_returning(),
         "this node has returned to Kafka, or has begun to. Run the command without --dry-run, or with --undo"
     );
-    let (config, metadata) = (directories.config(), directories.metadata()?);
+    let config = directories.config();
+    let metadata = directories.metadata()?;
     let mut findings = Findings::default();
     let security = Security::load(config)?;
     let (node, _) = participant::describe(&directories, &metadata, release, &security, &[], &mut findings)?;
-    let (image, node_id) = (&metadata.image, config.node_id);
+    let image = &metadata.image;
+    let node_id = config.node_id;
     check_cluster(image, release, &mut findings);
     check_logs(image, node_id, &node, &mut findings);
     if is_running {
@@ -162,7 +164,8 @@ pub fn node_list(nodes: impl IntoIterator<Item = BrokerId>) -> String {
 struct Final(Vec<BrokerId>);
 
 async fn take_part(directories: Directories, goal: Goal, output: Output) -> anyhow::Result<Findings> {
-    let (config, metadata) = (directories.config().clone(), Arc::new(directories.metadata()?));
+    let config = directories.config().clone();
+    let metadata = Arc::new(directories.metadata()?);
     let is_final = directories.has_kafka_started()?;
     if is_final {
         info!("Kafka has started on this node, which waits up to {FINAL_WAIT:?} to tell the others");

@@ -165,7 +165,8 @@ impl StoppedNode {
     }
 
     fn intended_voters(&self, surviving: &SurvivingLog) -> BTreeSet<BrokerId> {
-        let (recorded, configured) = (&surviving.image.voters, &self.config.quorum.voters);
+        let recorded = &surviving.image.voters;
+        let configured = &self.config.quorum.voters;
         match (recorded.is_empty(), configured.is_empty()) {
             (false, _) => BTreeSet::clone(recorded),
             (true, false) => configured.keys().copied().collect(),
@@ -176,7 +177,8 @@ impl StoppedNode {
     /// Precedes the replacement of the log, and is harmless without it.
     fn prepare_directories(&self) -> anyhow::Result<()> {
         for directory in &self.directories {
-            let (path, config) = (directory.path(), &self.config);
+            let path = directory.path();
+            let config = &self.config;
             if config.roles.broker && config.log_dirs.iter().any(|log_dir| log_dir == path) {
                 directory.mark_other_history()?;
             }

@@ -122,7 +122,8 @@ pub(super) async fn log_warnings(
     node_id: BrokerId,
     replicas: Weak<ReplicaManager>,
 ) {
-    let (mut previous, mut logged) = (vec![], vec![]);
+    let mut previous = vec![];
+    let mut logged = vec![];
     loop {
         tokio::time::sleep(SETTLE_TIME).await;
         let image = images.borrow_and_update().clone();

@@ -119,12 +119,14 @@ fn preview(config: BrokerConfig, must_be_stopped: bool, console: &mut Console<'_
         "no directory of this node is Kafka's. Pass the same file and variables as to Kafka"
     );
     let examination = Examination::of(config, directories)?;
-    let (converted, end) = (examination.convert(1), examination.metadata.end());
+    let converted = examination.convert(1);
+    let end = examination.metadata.end();
     let voters = Vec::from_iter(examination.voters().keys().map(ToString::to_string)).join(", ");
     console.line(format_args!("Node {} of cluster {}", examination.config.node_id, converted.image.cluster_id))?;
     for (directory, contents) in examination.directories.iter().zip(&examination.contents) {
         let bytes: u64 = contents.logs.iter().flat_map(|log| log.segments.values()).map(|(_, bytes)| bytes).sum();
-        let (path, logs) = (directory.path().display(), contents.logs.len());
+        let path = directory.path().display();
+        let logs = contents.logs.len();
         let state = if contents.is_clean || logs == 0 || !must_be_stopped { "" } else { ", not stopped cleanly" };
         console.line(format_args!("  {path}: {logs} partitions, {} MiB{state}", bytes.div_ceil(1 << 20)))?;
     }

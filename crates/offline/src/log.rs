@@ -139,7 +139,8 @@ mod tests {
     use super::{LogArguments, LogCommand, run};
 
     fn verify(path: &Path, output: Format) -> (Option<u8>, String) {
-        let (mut out, mut err) = (vec![], vec![]);
+        let mut out = vec![];
+        let mut err = vec![];
         let command = LogCommand::Verify(LogArguments { path: path.to_owned(), output, selection: Default::default() });
         let code = run(&command, &mut Console::into_buffers(&mut out, &mut err)).ok();
         (code, String::from_utf8(out).expect("text"))

@@ -37,7 +37,8 @@ impl Pattern {
     pub fn new(pattern: &str) -> Result<Self, PatternError> {
         let translation = translate(pattern, Target::Java)?;
         let compile = |text: &str| Regex::new(text).map(Box::new).map_err(PatternError::of_engine);
-        let (whole, anywhere) = (compile(&translation.anchored())?, compile(&translation.text)?);
+        let whole = compile(&translation.anchored())?;
+        let anywhere = compile(&translation.text)?;
         Ok(Self { source: pattern.to_owned(), whole, anywhere, groups: translation.groups })
     }
 
@@ -88,7 +89,9 @@ impl Pattern {
     }
 
     fn replace(&self, text: &str, replacement: &Replacement, limit: usize) -> Result<String, PatternError> {
-        let (mut replaced, mut copied, mut position) = (String::new(), 0, 0);
+        let mut replaced = String::new();
+        let mut copied = 0;
+        let mut position = 0;
         for _ in 0..limit {
             let groups = self.anywhere.captures_from_pos(text, position).map_err(PatternError::of_engine)?;
             let Some(groups) = groups else { break };

@@ -116,7 +116,8 @@ mod tests {
         let closed = tokio::net::TcpSocket::new_v4().unwrap();
         closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
         let closed = closed.connect(alive.local_addr().unwrap()).await.unwrap();
-        let (alive, closed) = (alive.local_addr().unwrap(), closed.local_addr().unwrap());
+        let alive = alive.local_addr().unwrap();
+        let closed = closed.local_addr().unwrap();
         // Only the resolver understands this form of the address.
         let named = endpoint("127.1", closed.port());
         assert_eq!(probe_process(&named, None).await, Probe::Unknown);

@@ -177,7 +177,8 @@ async fn serve_session<H: ControllerHandler>(
             continue;
         }
         let slot = slots.clone().acquire_owned().await.expect("the semaphore is never closed");
-        let (handler, replies) = (handler.clone(), replies.clone());
+        let handler = handler.clone();
+        let replies = replies.clone();
         task::spawn(async move {
             let reply = match handler.call(call.into()).await {
                 // The caller retries this reply. A gRPC error would end the whole session, just when the controller is

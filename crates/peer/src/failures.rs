@@ -52,7 +52,8 @@ impl Transfer {
 
 impl TransferFailures {
     pub fn record(&self, transfer: Transfer, broker: BrokerId, error: &dyn Display) {
-        let (now, kind) = (Instant::now(), transfer.name());
+        let now = Instant::now();
+        let kind = transfer.name();
         let mut streaks = self.0.lock();
         if streaks.entry((transfer, broker)).or_insert_with(|| Streak::new(now)).on_failure(now) {
             tracing::warn!(

@@ -186,7 +186,8 @@ impl Gate {
                     continue;
                 }
             };
-            let (gate, serve) = (self.clone(), serve.clone());
+            let gate = self.clone();
+            let serve = serve.clone();
             task::spawn(async move {
                 match gate.offer(stream, from).await {
                     Ok(None) => {}
@@ -270,7 +271,8 @@ impl Nodes {
     ) -> Result<(), String> {
         let is_known = self.contains(principal, listener).await;
         if let (Some(peer), Some(tls), None) = (certificate, listener.tls(), listener.sasl()) {
-            let (own, hosts) = (tls.names(), (self.find_hosts)());
+            let own = tls.names();
+            let hosts = (self.find_hosts)();
             let names = NodeNames { own: &own.alternatives, listed: &self.listed, hosts: &hosts };
             let is_named_as_node =
                 names.lists(&peer.alternatives) || (is_known && names.recognizes(&peer.alternatives));

@@ -165,7 +165,8 @@ impl Target {
     /// A new channel. The connection of the old one ends with its last call.
     fn reconnect(&self, other: BrokerId) -> Channel {
         if WARNINGS.is_due() {
-            let (Endpoint { host, port, .. }, node_id) = (&*self.connector.endpoint, self.node_id);
+            let Endpoint { host, port, .. } = &*self.connector.endpoint;
+            let node_id = self.node_id;
             tracing::warn!(name: "every-30-seconds", "node {other} answers at {host}:{port}, the address of node {node_id}; connecting again");
         }
         let _entered = self.runtime.enter();

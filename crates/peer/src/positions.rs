@@ -187,7 +187,8 @@ fn write_found(found: WithLogStart) -> messages::Found {
 fn read_found(message: messages::Found) -> Result<WithLogStart, CallError> {
     match message.outcome {
         Some(Outcome::Standing(lag_info)) if lag_info.high_watermark >= 0 => {
-            let (high_watermark, timestamp) = (Offset(lag_info.high_watermark), lag_info.timestamp_ms.map(TimestampMs));
+            let high_watermark = Offset(lag_info.high_watermark);
+            let timestamp = lag_info.timestamp_ms.map(TimestampMs);
             Ok(Ok((LagInfo { high_watermark, timestamp }, lag_info.log_start_offset.map(Offset))))
         }
         Some(Outcome::Standing(_)) => Err(CallError::Refused("offsets must not be negative".to_owned())),

@@ -179,7 +179,8 @@ impl RaftClient {
 
     pub async fn describe(&self, deadline: Duration) -> Result<DescribeResponse, CallError> {
         let mut client = self.client.clone();
-        let (request, generation) = (messages::DescribeRequest {}, self.channel.generation());
+        let request = messages::DescribeRequest {};
+        let generation = self.channel.generation();
         let description = unary(deadline, request, |request| async move { client.describe(request).await }).await?;
         self.channel.check(i32::try_from(description.node_id).ok().map(BrokerId), generation)?;
         // A copy, because a slice would keep the connection's whole buffer.

@@ -82,12 +82,14 @@ impl SharesClient {
 #[async_trait]
 impl SharesHandler for SharesClient {
     async fn write_states(&self, group_id: String, writes: Vec<StateWrite>) -> Result<Results<Vec<u8>>, CallError> {
-        let (mut client, count) = (self.client.clone(), writes.len());
+        let mut client = self.client.clone();
+        let count = writes.len();
         let has_load = writes.iter().any(|write| write.sequence == 0);
         let writes = writes.into_iter().map(Write::from).collect();
         let request = WriteStatesRequest { cluster_id: self.cluster_id.clone(), group_id, writes };
         let doublings = if has_load { self.slow_loads.load(Ordering::Relaxed) } else { 0 };
-        let (timeout, started) = (self.timeout_of(&request) * (1 << doublings), Instant::now());
+        let timeout = self.timeout_of(&request) * (1 << doublings);
+        let started = Instant::now();
         let response = unary(timeout, request, |request| client.write_states(request)).await;
         if has_load {
             // The peer may end the call just before its deadline here.
@@ -100,7 +102,8 @@ impl SharesHandler for SharesClient {
     }
 
     async fn query(&self, queries: Vec<LeaderQuery>) -> Result<Results<LeaderReport>, CallError> {
-        let (mut client, count) = (self.client.clone(), queries.len());
+        let mut client = self.client.clone();
+        let count = queries.len();
         let queries = queries.into_iter().map(Query::from).collect();
         let request = QueryRequest { cluster_id: self.cluster_id.clone(), queries };
         let reports = unary(self.timeout, request, |request| client.query(request)).await?.reports;
@@ -108,7 +111,8 @@ impl SharesHandler for SharesClient {
     }
 
     async fn append_dead_letters(&self, id: TopicPartition, batch: Bytes) -> Result<(), String> {
-        let (mut client, cluster_id) = (self.client.clone(), self.cluster_id.clone());
+        let mut client = self.client.clone();
+        let cluster_id = self.cluster_id.clone();
         let request =
             AppendRequest { cluster_id, topic_id: write_topic_id(id), partition: id.partition.value(), batch };
         let timeout = self.timeout_of(&request);
@@ -199,7 +203,8 @@ fn read_query(message: Query) -> Result<LeaderQuery, CallError> {
 }
 
 fn write_report(result: Result<LeaderReport, ErrorCode>) -> Report {
-    let (error_code, report) = (write_error_code(&result), result.unwrap_or_default());
+    let error_code = write_error_code(&result);
+    let report = result.unwrap_or_default();
     Report {
         error_code,
         log_start_offset: report.log_start_offset.value(),

@@ -36,7 +36,8 @@ pub fn resolve_and_follow(properties: &mut BTreeMap<String, String>) -> anyhow::
     providers.values_mut().for_each(|provider| provider.is_reading_again = true);
     let providers = Arc::new(providers);
     for (name, value) in properties {
-        let (providers, reference) = (Arc::clone(&providers), references[name].clone());
+        let providers = Arc::clone(&providers);
+        let reference = references[name].clone();
         let again = move || substitute(&reference, &providers).map_err(|error| format!("{error:#}"));
         *value = tls::follow_provider(name, &references[name], std::mem::take(value), again);
     }
@@ -49,7 +50,8 @@ fn take_providers(properties: &mut BTreeMap<String, String>) -> BTreeMap<String,
     for name in names.split(',').map(str::trim) {
         let mut take = |setting| properties.remove(&format!("config.providers.{name}.{setting}"));
         if let Some(class) = take("class") {
-            let (allowed_paths, allowed_variables) = (take("param.allowed.paths"), take("param.allowlist.pattern"));
+            let allowed_paths = take("param.allowed.paths");
+            let allowed_variables = take("param.allowlist.pattern");
             providers
                 .insert(name.to_owned(), Provider { class, allowed_paths, allowed_variables, is_reading_again: false });
         }
@@ -88,7 +90,8 @@ impl Provider {
                 std::env::var(key).ok().with_context(|| format!("the variable {key} is not set"))
             }
             Some("FileConfigProvider") => {
-                let (bytes, unreadable) = (self.read(Path::new(path))?, || format!("cannot read {path}"));
+                let bytes = self.read(Path::new(path))?;
+                let unreadable = || format!("cannot read {path}");
                 let value = crate::parse_bytes(&bytes).with_context(unreadable)?.remove(key);
                 value.with_context(|| format!("{path} does not set {key}"))
             }

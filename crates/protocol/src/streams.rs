@@ -14,7 +14,8 @@ pub(crate) struct WithAssignorNames<'a>(pub &'a StreamsGroupDescribeResponse);
 
 impl KafkaEncode for WithAssignorNames<'_> {
     fn encode<T: EncodeTarget>(&self, encoder: &mut Encoder<T>, version: ApiVersion) -> Result<(), EncodeError> {
-        let (assignor, mut fields) = (StrBytes::from(ASSIGNOR), BytesMut::new());
+        let assignor = StrBytes::from(ASSIGNOR);
+        let mut fields = BytesMut::new();
         encoder.write_i32(self.0.throttle_time_ms)?;
         encoder.write_compact_array_len(self.0.groups.len())?;
         for group in &self.0.groups {

@@ -629,7 +629,8 @@ fn identity(config: &QuorumConfig, node_id: u64, log_store: &LogStore) -> Result
     if voters.is_empty() && config.bootstrap_servers.is_empty() {
         voters.insert(node_id, config.peer.clone());
     }
-    let (bootstrap_servers, cluster_id) = (config.bootstrap_servers.clone(), config.cluster_id.clone());
+    let bootstrap_servers = config.bootstrap_servers.clone();
+    let cluster_id = config.cluster_id.clone();
     Ok(Identity::new(
         log_store.clone(),
         config.incarnation_id,

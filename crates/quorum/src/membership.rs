@@ -289,7 +289,8 @@ pub(crate) fn leads_with_current_image(metrics: &RaftMetrics, image: &ClusterIma
 
 /// The members, for the controller's decision on a change of voters.
 pub(crate) fn observe(identity: &Identity, raft: &Raft) -> BTreeMap<BrokerId, QuorumMember> {
-    let (metrics, intended) = (current(raft), identity.intended_voters());
+    let metrics = current(raft);
+    let intended = identity.intended_voters();
     let membership = &metrics.membership_config;
     let members = membership.nodes().map(|(&id, member)| {
         let observed = QuorumMember {

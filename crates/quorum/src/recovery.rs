@@ -69,7 +69,8 @@ pub fn is_interrupted(metadata_log_dir: &Path) -> bool {
 
 /// Completes a replacement that was interrupted after the old log was set aside, and discards any other.
 pub fn complete_interrupted(metadata_log_dir: &Path) -> io::Result<()> {
-    let (staging, log) = (metadata_log_dir.join(STAGING_DIRECTORY), metadata_log_dir.join(LOG_DIRECTORY));
+    let staging = metadata_log_dir.join(STAGING_DIRECTORY);
+    let log = metadata_log_dir.join(LOG_DIRECTORY);
     if !exists(&staging)? {
         return Ok(());
     }
@@ -87,7 +88,8 @@ fn replace_log(
     fill: impl FnOnce(&Path, &mut StateFile) -> io::Result<()>,
 ) -> io::Result<Option<PathBuf>> {
     let directory = &config.metadata_log_dir;
-    let (staging, log) = (directory.join(STAGING_DIRECTORY), directory.join(LOG_DIRECTORY));
+    let staging = directory.join(STAGING_DIRECTORY);
+    let log = directory.join(LOG_DIRECTORY);
     let mut state = StateFile::new(u64::try_from(config.node_id.value()).map_err(io::Error::other)?);
     fs::create_private_dir_durably(directory)?;
     // Frees the old log's reserve, in case the disk is full.

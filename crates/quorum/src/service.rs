@@ -134,7 +134,8 @@ impl RaftHandler for Service {
 
     fn durable_commit(&self, envelope: &Envelope) -> Result<DurableCommitResponse, CallError> {
         self.identity.check(Some(envelope))?;
-        let (store, summary) = (&self.identity.log_store, self.identity.log_store.summary());
+        let store = &self.identity.log_store;
+        let summary = self.identity.log_store.summary();
         Ok(DurableCommitResponse {
             log_id: store.durable_commit().as_ref().map(wire::log_id_to_wire),
             last: summary.last.or(summary.committed).map(wire::digest_to_wire),

@@ -536,7 +536,9 @@ async fn a_new_controller_decides_nothing_on_stale_state() {
     for id in [4, 5] {
         let epoch = register(cluster.handle(id), id, 1).await;
         for _ in 0..4 {
-            let (handle, stopped, progress) = (cluster.handle(id).clone(), stop.subscribe(), progress.clone());
+            let handle = cluster.handle(id).clone();
+            let stopped = stop.subscribe();
+            let progress = progress.clone();
             asking.push(tokio::spawn(async move {
                 let mut blocks = Vec::new();
                 while !*stopped.borrow() {
@@ -606,7 +608,8 @@ async fn a_quickly_restarted_broker_does_not_wait_for_its_old_session_to_expire(
 async fn a_retried_create_request_gets_a_new_topic_id() {
     let mut cluster = Cluster::new(&[1], &[]).await;
     cluster.start_all().await;
-    let (handle, port) = (cluster.handle(1), cluster.ports[&1]);
+    let handle = cluster.handle(1);
+    let port = cluster.ports[&1];
     let epoch = register(handle, 1, port).await;
     call(handle, heartbeat(1, epoch)).await;
     let create = create_topic("orders");
@@ -625,7 +628,8 @@ async fn a_retried_create_request_gets_a_new_topic_id() {
 async fn large_requests_that_come_together_become_several_entries() {
     let mut cluster = Cluster::new(&[1], &[]).await;
     cluster.start_all().await;
-    let (handle, port) = (cluster.handle(1), cluster.ports[&1]);
+    let handle = cluster.handle(1);
+    let port = cluster.ports[&1];
     register(handle, 1, port).await;
     // One long string costs almost no CPU, unlike the thousands of partitions that fill as many bytes.
     let large =

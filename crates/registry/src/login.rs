@@ -98,7 +98,8 @@ impl Logins {
         }
         let decoded = STANDARD.decode(credentials.trim()).ok().and_then(|bytes| String::from_utf8(bytes).ok());
         let pair = decoded.filter(|_| scheme.eq_ignore_ascii_case("basic")).ok_or("malformed Authorization header")?;
-        let (logins, runtime) = (Arc::clone(self), Handle::current());
+        let logins = Arc::clone(self);
+        let runtime = Handle::current();
         self.workers.run(move || runtime.block_on(logins.verify_password(&pair))).await
     }
 

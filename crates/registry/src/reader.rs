@@ -164,7 +164,8 @@ impl Drop for Reader {
 }
 
 async fn follow(mut log: Log, demand: Arc<Notify>, progress: watch::Sender<Progress>) {
-    let (mut backoff, mut is_reported) = (BACKOFF, false);
+    let mut backoff = BACKOFF;
+    let mut is_reported = false;
     demand.notified().await;
     loop {
         let started = Instant::now();

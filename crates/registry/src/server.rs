@@ -103,7 +103,8 @@ impl Server {
         let Some((stream, principal)) = handshake.await else { return };
         let peer = &Peer { address, principal, slot };
         let answer = |request: Request<Incoming>| async move {
-            let (started, media_type) = (Instant::now(), api::accepted_media_type(request.headers()));
+            let started = Instant::now();
+            let media_type = api::accepted_media_type(request.headers());
             let mut response = self.answer(request, peer).await.into_response();
             response.headers_mut().insert(CONTENT_TYPE, media_type);
             self.registry.0.metrics.on_response(response.status().as_u16(), started.elapsed());

@@ -80,7 +80,8 @@ fn variant(subject: &str, number: u8) -> Submission {
 proptest! {
     #[test]
     fn compaction_changes_nothing_and_no_id_is_given_twice(steps in prop::collection::vec((0..9_u8, "(:\\.c:)?[ab]", 0..6_u8), 0..60)) {
-        let (mut model, mut given) = (Model::default(), BTreeMap::new());
+        let mut model = Model::default();
+        let mut given = BTreeMap::new();
         for (kind, subject, number) in steps {
             match kind {
                 0..3 => {
@@ -127,7 +128,8 @@ const fn carriage(record: &Record) -> Carriage {
 
 #[test]
 fn a_copy_has_the_same_content_and_skips_ids_in_every_context() {
-    let (mut source, mut copy) = (Model::default(), Model::default());
+    let mut source = Model::default();
+    let mut copy = Model::default();
     let owned = Record::OwnedTopic("of the source".into());
     source.commit(|_| Ok(Decision { records: vec![owned], response: () })).unwrap();
     let alias = Config { alias: Some("s".into()), ..Config::default() };

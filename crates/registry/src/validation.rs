@@ -76,7 +76,8 @@ impl Registry {
             };
             let mut texts =
                 vec![(format!("{}{indexes}", stored.definition.schema_type), stored.definition.schema.clone())];
-            let (mut open, mut seen) = (Vec::from_iter(&stored.definition.references), BTreeSet::new());
+            let mut open = Vec::from_iter(&stored.definition.references);
+            let mut seen = BTreeSet::new();
             while let Some(reference) = open.pop() {
                 if seen.insert(reference) {
                     let definition = &current.state.target(reference).ok()?.schema.definition;
@@ -133,7 +134,8 @@ impl Registry {
 
     async fn record_names<'a>(&self, snapshot: &Arc<Snapshot>, stored: &'a Arc<Stored>) -> &'a [String] {
         if stored.cached_summary().is_none() {
-            let (snapshot, stored) = (Arc::clone(snapshot), Arc::clone(stored));
+            let snapshot = Arc::clone(snapshot);
+            let stored = Arc::clone(stored);
             self.0.workers.run(move || _ = snapshot.state.summary(&stored)).await;
         }
         stored.cached_summary().map_or(&[], |summary| &summary.names)

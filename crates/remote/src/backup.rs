@@ -80,9 +80,11 @@ impl RemoteStorage {
     }
 
     pub(crate) fn backup_status(&self) -> BackupStatus {
-        let (node, point) = (&self.node, newest(&self.node.image()));
+        let node = &self.node;
+        let point = newest(&self.node.image());
         let age_ms = point.map(|it| (node.replicas.clock().read().now.0 - it.time.0).max(0).unsigned_abs());
-        let (is_enabled, limit) = (is_true(node, ENABLE), node.duration(INTERVAL).saturating_mul(2));
+        let is_enabled = is_true(node, ENABLE);
+        let limit = node.duration(INTERVAL).saturating_mul(2);
         BackupStatus {
             is_enabled,
             age_ms,

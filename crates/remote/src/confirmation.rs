@@ -43,7 +43,8 @@ pub async fn run(node: &Node, store: &dyn Store) {
     let mut queue = VecDeque::from_iter(node.image().remote.logs.keys().copied());
     node.replicas.await_confirmation(queue.iter().copied());
     while !queue.is_empty() {
-        let (mut unconfirmed, mut futile) = (vec![], 0);
+        let mut unconfirmed = vec![];
+        let mut futile = 0;
         while !queue.is_empty() && futile < MAX_FUTILE_LISTINGS && node.access().is_some() {
             let batch = Vec::from_iter(queue.drain(..queue.len().min(CONCURRENT_LISTINGS)));
             let outcomes = join_all(batch.iter().map(|id| confirm(node, store, *id))).await;

@@ -110,15 +110,16 @@ fn run(node: &Arc<Node>, coordinators: Arc<dyn Coordinators>, host: Arc<dyn Host
     let store: Arc<dyn Store> = Arc::new(store::Metered::new(store, Arc::clone(&node.counters)));
     let (reader, downloads) = Reader::new(node, &store);
     node.replicas.set_remote_reader(Arc::<Reader>::downgrade(&reader));
-    let ((backup_inbox, steps), points) =
-        (backup::participant::Inbox::new(), Arc::new(backup::point::Cache::default()));
+    let (backup_inbox, steps) = backup::participant::Inbox::new();
+    let points = Arc::new(backup::point::Cache::default());
     let shared =
         (Arc::clone(node), Arc::clone(&store), Arc::clone(&coordinators), backup_inbox.clone(), Arc::clone(&points));
     let tasks = async move {
         let (node, store, coordinators, inbox, points) = shared;
         // An image from before this broker's registration may be stale.
         if node.replicas.applied_images().wait_for(|image| !image.brokers.is_empty()).await.is_ok() {
-            let (node, store) = (&node, &*store);
+            let node = &node;
+            let store = &*store;
             let uploader = uploader::Uploader::new(node, store);
             futures::join!(
                 downloads,

@@ -93,8 +93,8 @@ impl RemoteStorage {
             if best.is_some_and(|best| wanted == Wanted::First || block.max_timestamp <= best.timestamp.value()) {
                 break;
             }
-            let (bytes, offsets) =
-                (wait(partition, || reader.block(&segment, block, Need::Urgent)).await?, offsets.clone());
+            let bytes = wait(partition, || reader.block(&segment, block, Need::Urgent)).await?;
+            let offsets = offsets.clone();
             reader.on_read(&segment, Some(block), true);
             let found = task::blocking(move || search_block(&bytes, &offsets, since, wanted)).await;
             best = best.into_iter().chain(found).max_by_key(|found| rank_of(*found));

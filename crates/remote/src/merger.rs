@@ -49,7 +49,8 @@ enum MergeError {
 
 /// One merge runs at a time, which leaves half of the memory to the uploads.
 pub async fn run(node: &Node, store: &dyn Store, uploader: &Uploader<'_>) {
-    let (mut failed_at, mut has_merged) = (BTreeMap::<(TopicPartition, SegmentId), Stopwatch>::new(), false);
+    let mut failed_at = BTreeMap::<(TopicPartition, SegmentId), Stopwatch>::new();
+    let mut has_merged = false;
     let mut job = node.job("segment-merges");
     loop {
         job.wait(if std::mem::take(&mut has_merged) { Duration::ZERO } else { node.task_interval() }).await;
@@ -70,7 +71,8 @@ pub async fn run(node: &Node, store: &dyn Store, uploader: &Uploader<'_>) {
             Some(Merge { name: partition.name().clone(), leader: position.leader, parts })
         });
         for merge in due.await {
-            let (id, result) = (merge.leader.partition, merge.run(node, store, uploader).await);
+            let id = merge.leader.partition;
+            let result = merge.run(node, store, uploader).await;
             has_merged |= matches!(result, Ok(Outcome::Recorded));
             failed_at.extend(result.is_err().then(|| ((id, merge.parts[0].id), Stopwatch::start())));
             let problem = result.err().map(|error| format!("cannot merge segments of {}: {error}", merge.name));
@@ -82,7 +84,8 @@ pub async fn run(node: &Node, store: &dyn Store, uploader: &Uploader<'_>) {
 
 impl Merge {
     async fn run(&self, node: &Node, store: &dyn Store, uploader: &Uploader<'_>) -> Result<Outcome, MergeError> {
-        let (leader, image) = (self.leader, node.image());
+        let leader = self.leader;
+        let image = node.image();
         let is_led = image.partition(leader.partition.topic_id, leader.partition.partition).map(|it| it.leader_epoch);
         let is_current = is_led == Some(leader.leader_epoch)
             && image.remote.logs.get(&leader.partition).is_some_and(|log| log.contains(self.parts[0].id));
@@ -96,7 +99,8 @@ impl Merge {
             joiner.add(part?);
         }
         // A restore finds the history by the epochs of the first uploads.
-        let (upload, last) = (joiner.finish(), self.parts[self.parts.len() - 1].id);
+        let upload = joiner.finish();
+        let last = self.parts[self.parts.len() - 1].id;
         let segment = upload.manifest.segment(last.leader_epoch, random::u64() as u32);
         if (segment.id.base_offset, segment.id.end_offset) != (self.parts[0].id.base_offset, last.end_offset) {
             return Err(MergeError::ManifestMismatch);

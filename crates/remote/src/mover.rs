@@ -50,7 +50,8 @@ enum MoveError {
 }
 
 pub async fn run(node: &Node, store: &dyn Store, uploader: &Uploader<'_>) {
-    let (mover, mut images) = (Mover { node, store, uploader }, node.controller.images());
+    let mover = Mover { node, store, uploader };
+    let mut images = node.controller.images();
     while images.wait_for(|image| !image.remote.former_stores.is_empty()).await.is_ok() {
         let image = node.image();
         let store_id = image.remote.store_id.expect("a cluster with former directories has a current one");
@@ -68,7 +69,8 @@ impl Mover<'_> {
             let led = self.node.led_partitions().into_iter().map(|partition| partition.id());
             let due = Vec::from_iter(led.filter(|id| !failed_at.contains_key(id)));
             let copies = stream::iter(due).map(|id| async move { (id, self.copy_next(store_id, id).await) });
-            let (mut copies, mut has_copied) = (copies.buffer_unordered(CONCURRENT_PARTITIONS), false);
+            let mut copies = copies.buffer_unordered(CONCURRENT_PARTITIONS);
+            let mut has_copied = false;
             while let Some((id, result)) = copies.next().await {
                 has_copied |= matches!(result, Ok(Outcome::Recorded));
                 failed_at.extend(result.is_err().then(|| (id, Instant::now())));
@@ -143,7 +145,8 @@ enum Local {
 /// Blocks on the disk.
 fn read_local(partition: &Partition, leader: RemoteLeader, id: SegmentId) -> Result<Local, StorageError> {
     let Ok(Some(position)) = partition.tier_position(Some(leader.leader_epoch)) else { return Ok(Local::Unknown) };
-    let (start, local_start) = (id.base_offset.max(position.log_start_offset()), position.reader.log_start_offset());
+    let start = id.base_offset.max(position.log_start_offset());
+    let local_start = position.reader.log_start_offset();
     if start < local_start {
         return Ok(Local::StartsAt(local_start.min(id.end_offset)));
     }

@@ -135,7 +135,8 @@ impl Node {
         let deadline = Instant::now() + CONTROLLER_TIMEOUT;
         let response = self.controller.call(ControllerRequest::ChangeRemote(change), deadline).await;
         if let Ok(ControllerResponse::ChangeRemote(result)) = response {
-            let (decided, mut images) = (result?, self.replicas.assigned_images());
+            let decided = result?;
+            let mut images = self.replicas.assigned_images();
             if let Ok(Ok(_)) = timeout_at(deadline, images.wait_for(|image| image.offset >= decided)).await {
                 return Ok(());
             }

@@ -39,7 +39,8 @@ const SECOND_WRITER: &str = "another cluster from the same disks has written to 
 pub async fn run(node: &Node, store: &dyn Store) {
     let url = node.config.values().text("vltava.remote.storage.url").unwrap_or_default();
     let mut checker = Checker::new(node, store, marks::Marks::read(node).await);
-    let (mut holds, mut images) = (Holds::default(), node.controller.images());
+    let mut holds = Holds::default();
+    let mut images = node.controller.images();
     let mut has_greeted = false;
     loop {
         let image = node.image();

@@ -292,7 +292,9 @@ fn segments_from(partition: &Arc<Partition>, tier: &Tier, offset: Offset) -> imp
 
 /// The block's batches from `offset` on that are within the limits, and the offset after them.
 fn select(block: &Bytes, offset: Offset, limits: ReadLimits) -> (Bytes, Offset) {
-    let (mut start, mut size, mut next_offset) = (0, 0, offset);
+    let mut start = 0;
+    let mut size = 0;
+    let mut next_offset = offset;
     for batch in batches(block).map_while(Result::ok) {
         let fits = size + batch.bytes.len() <= limits.max_bytes || (size == 0 && limits.at_least_one_batch);
         if batch.header.next_offset() <= offset {

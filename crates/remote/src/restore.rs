@@ -120,7 +120,8 @@ impl Restorer<'_> {
     }
 
     async fn topics(&self, store_id: StoreId, wanted: Wanted) -> Result<BTreeMap<String, u64>, StoreError> {
-        let (parent, mut topics) = (layout::topics_directory(store_id), BTreeMap::new());
+        let parent = layout::topics_directory(store_id);
+        let mut topics = BTreeMap::new();
         let names = stream::iter(self.store.list(&parent).await?.directories);
         let mut found = names.map(|name| self.topic(store_id, name, wanted)).buffered(CONCURRENT_REQUESTS);
         while let Some(topic) = found.next().await {

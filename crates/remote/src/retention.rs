@@ -29,7 +29,8 @@ pub async fn run(node: &Node) {
             if is_mirrored || now.value().unsigned_abs() < paused_until_ms {
                 return None;
             }
-            let (remote, pending) = (position.tier.log.clone().unwrap_or_default(), plan::pending(position));
+            let remote = position.tier.log.clone().unwrap_or_default();
+            let pending = plan::pending(position);
             let start_offset =
                 plan::retention_start(&remote, &pending, &position.config, position.high_watermark, now)?;
             Some(RemoteChange::Trim { leader: position.leader, start_offset })

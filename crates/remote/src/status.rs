@@ -104,7 +104,8 @@ fn partitions(node: &Node, topics: Option<&BTreeSet<String>>) -> Vec<PartitionSt
 
 /// `None` unless the partition is being restored.
 fn restore_status(node: &Node, partition: &Partition) -> Option<PartitionStatus> {
-    let (image, id) = (node.image(), partition.id());
+    let image = node.image();
+    let id = partition.id();
     let upload_problem = match &image.remote.restores.get(&id)?.state {
         RestoreState::Copying { .. } => node.problems.get(Job::Restore(id)),
         RestoreState::Stopped { reason } => Some(format!("`vltava restore` has stopped: {reason}")),
@@ -154,7 +155,8 @@ fn partition_status(partition: &Partition, position: &TierPosition, node: &Node)
 
 /// A backup has a gap if its metadata was copied before its logs. Those of a restore were accepted by the operator.
 fn gap(node: &Node, position: &TierPosition) -> Option<Range<Offset>> {
-    let (image, id) = (node.image(), position.leader.partition);
+    let image = node.image();
+    let id = position.leader.partition;
     let log = image.remote.logs.get(&id)?;
     let between_tiers = Some(log.end_offset()..position.reader.log_start_offset()).filter(|gap| !gap.is_empty());
     let restored_end = image.remote.restores.get(&id).map(|restore| restore.end_offset);

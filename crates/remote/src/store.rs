@@ -97,7 +97,8 @@ pub(crate) async fn first_intact<T, F>(stores: &[StoreId], download: impl Fn(Sto
 where
     F: Future<Output = Result<T, StoreError>>,
 {
-    let (mut corrupt, mut missing) = (None, None);
+    let mut corrupt = None;
+    let mut missing = None;
     for store_id in stores {
         match download(*store_id).await {
             Err(error @ StoreError::Corrupt(_)) => corrupt = Some(error),

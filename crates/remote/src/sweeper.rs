@@ -58,7 +58,10 @@ pub fn has_ended(image: &ClusterImage, generation: Generation) -> bool {
 }
 
 pub async fn run(node: &Node, store: &dyn Store) {
-    let (mut topics, mut tenure, mut noticed, mut swept_at) = (TopicCatalog::default(), None, None, None);
+    let mut topics = TopicCatalog::default();
+    let mut tenure = None;
+    let mut noticed = None;
+    let mut swept_at = None;
     let mut job = node.job("bucket-sweep");
     loop {
         job.wait(node.task_interval()).await;
@@ -77,8 +80,8 @@ pub async fn run(node: &Node, store: &dyn Store) {
         }
         let interval = node.duration("vltava.remote.storage.sweep.interval.ms");
         let is_due = swept_at.is_none_or(|at: Stopwatch| interval <= at.elapsed());
-        let (sweep, generations) =
-            (Sweep { node, store, access }, (image.remote.next_generation, image.remote.topics.len()));
+        let sweep = Sweep { node, store, access };
+        let generations = (image.remote.next_generation, image.remote.topics.len());
         // The catalog is first, or a restore would take trimmed segments for lost ones. A failure does not prevent the
         // deletions, because a full store needs them.
         let mut saved = topics.update(node, store, access.store_id, &image).await;
@@ -140,7 +143,8 @@ impl Sweep<'_> {
 
     /// The time for new notices, and the latest one of those that are due. Read it after the image.
     fn times(&self) -> Result<(i64, i64), StoreError> {
-        let (access, time) = (self.access()?, self.node.replicas.clock().read());
+        let access = self.access()?;
+        let time = self.node.replicas.clock().read();
         if time.awaits_reading {
             return Err(StoreError::Failed("no other node's clock has been read yet".to_owned()));
         }
@@ -152,8 +156,10 @@ impl Sweep<'_> {
 
     /// Without those of generations that the image does not have yet.
     async fn topic_directories(&self) -> Result<Vec<TopicDirectory>, StoreError> {
-        let (store_id, parent) = (self.access.store_id, layout::topics_directory(self.access.store_id));
-        let (names, image) = (self.store.list(&parent).await?.directories, self.node.image());
+        let store_id = self.access.store_id;
+        let parent = layout::topics_directory(self.access.store_id);
+        let names = self.store.list(&parent).await?.directories;
+        let image = self.node.image();
         // After an adoption, a topic of the other cluster may have the generation of one of these.
         let live =
             BTreeMap::from_iter(
@@ -263,7 +269,8 @@ impl Sweep<'_> {
     ) -> Result<Result<(), StoreError>, StoreError> {
         let objects = self.store.list(directory).await?.objects;
         let before: Notice = notice::read(self.store, directory, &objects).await?.unwrap_or_default();
-        let (image, (now, due)) = (self.node.image(), self.times()?);
+        let image = self.node.image();
+        let (now, due) = self.times()?;
         if image.remote.topics.get(&partition.topic_id) != Some(&generation) {
             return Ok(Ok(()));
         }
@@ -278,7 +285,8 @@ impl Sweep<'_> {
             Some((name.clone(), is_obsolete(&image, partition, generation, id) && !is_last_copy(id)))
         });
         let mut next = before.review(unlisted, self.access.adoptions, now);
-        let (with_due, mut names) = (next.clone(), next.take_due(due));
+        let with_due = next.clone();
+        let mut names = next.take_due(due);
         names.extend((next.since.is_empty() && notice::is_among(&objects)).then(|| layout::NOTICE.to_owned()));
         let deleted = refusal(self.delete(directory, &names).await)?;
         let next = if deleted.is_ok() { next } else { with_due };

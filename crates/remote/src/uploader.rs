@@ -94,8 +94,10 @@ pub async fn run(node: &Node, uploader: &Uploader<'_>) {
         job.wait(node.task_interval()).await;
         (node.survey(Backlog::of).await, job)
     };
-    let (mut next_survey, started_at) = (Box::pin(survey(node.job("uploads"))), clock::now());
-    let (mut uploads, mut uploading) = (FuturesUnordered::new(), BTreeSet::new());
+    let mut next_survey = Box::pin(survey(node.job("uploads")));
+    let started_at = clock::now();
+    let mut uploads = FuturesUnordered::new();
+    let mut uploading = BTreeSet::new();
     // When each partition's pending offset was first seen with records.
     let mut waiting: BTreeMap<(TopicPartition, Offset), Stopwatch> = BTreeMap::new();
     loop {
@@ -108,8 +110,8 @@ pub async fn run(node: &Node, uploader: &Uploader<'_>) {
             surveyed = &mut next_survey => surveyed,
         };
         let mut is_keeping_up = true;
-        let (before, interval) =
-            (std::mem::take(&mut waiting), node.duration("vltava.remote.storage.upload.interval.ms"));
+        let before = std::mem::take(&mut waiting);
+        let interval = node.duration("vltava.remote.storage.upload.interval.ms");
         for Backlog { partition, leader, pending_offset, end, overdue_end, known_since } in backlogs {
             let key = (partition.id(), pending_offset);
             let since =
@@ -133,7 +135,8 @@ pub async fn run(node: &Node, uploader: &Uploader<'_>) {
 
 impl Backlog {
     fn of(partition: &Arc<Partition>, position: &TierPosition) -> Option<Self> {
-        let (pending, config) = (plan::pending(position), position.config.tiering?);
+        let pending = plan::pending(position);
+        let config = position.config.tiering?;
         let stable_end = if mutation::is_off("remote-stable-offset") {
             position.high_watermark
         } else {
@@ -162,7 +165,8 @@ impl<'a> Uploader<'a> {
     }
 
     async fn upload_until(&self, partition: Arc<Partition>, leader: RemoteLeader, end: Offset) -> TopicPartition {
-        let (job, problems) = (Job::Upload(partition.id()), &self.node.problems);
+        let job = Job::Upload(partition.id());
+        let problems = &self.node.problems;
         loop {
             match self.upload_next(&partition, leader, end).await {
                 Ok(Outcome::Recorded) => problems.report(job, None),
@@ -227,8 +231,8 @@ impl<'a> Uploader<'a> {
         leader: RemoteLeader,
         upload: Upload,
     ) -> Result<Outcome, UploadError> {
-        let (segment, epochs) =
-            (upload.manifest.segment(leader.leader_epoch, random::u64() as u32), upload.manifest.epochs());
+        let segment = upload.manifest.segment(leader.leader_epoch, random::u64() as u32);
+        let epochs = upload.manifest.epochs();
         let change = |store_id| RemoteChange::Append { leader, store_id, segment, epochs };
         self.store(name, leader, segment.id, upload, change).await
     }
@@ -334,7 +338,8 @@ pub fn read(
     offsets: Range<Offset>,
     max_bytes: u64,
 ) -> Result<Upload, StorageError> {
-    let (base_offset, end_offset) = (offsets.start, offsets.end);
+    let base_offset = offsets.start;
+    let end_offset = offsets.end;
     let mut manifest =
         Manifest { base_offset: base_offset.value(), uploaded_at: clock::now().value(), ..Manifest::default() };
     let mut blocks = vec![];

@@ -72,7 +72,9 @@ impl ClusterClock {
 
     #[must_use]
     pub fn read(&self) -> ClusterTime {
-        let (others, local, monotonic_ms) = (self.others.read(), clock::now(), self.monotonic_ms());
+        let others = self.others.read();
+        let local = clock::now();
+        let monotonic_ms = self.monotonic_ms();
         if has_jumped(others.compared_offset_ms, local.value() - monotonic_ms) {
             self.has_jumped.notify_one();
         }
@@ -120,7 +122,8 @@ pub(crate) fn has_jumped(earlier_ms: Option<i64>, offset_ms: i64) -> bool {
 
 impl OtherClocks {
     fn check(&self, local: TimestampMs, monotonic_ms: i64) -> ClusterTime {
-        let (mut time, offset_ms) = (self.compare(local, monotonic_ms), local.value() - monotonic_ms);
+        let mut time = self.compare(local, monotonic_ms);
+        let offset_ms = local.value() - monotonic_ms;
         if has_jumped(self.local_offset_ms, offset_ms) {
             (time.now, time.latest) = (time.now.min(local), time.latest.max(local));
         }
@@ -136,7 +139,8 @@ impl OtherClocks {
             local.clamp(index.checked_sub(1).and_then(other).unwrap_or(i64::MIN), other(index).unwrap_or(i64::MAX))
         };
         // The two differ only for an even number of clocks.
-        let (lower, upper) = (nth(self.offsets_ms.len() / 2), nth(self.offsets_ms.len().div_ceil(2)));
+        let lower = nth(self.offsets_ms.len() / 2);
+        let upper = nth(self.offsets_ms.len().div_ceil(2));
         let local_or = |time: i64| if time.abs_diff(local) <= TOLERANCE_MS.unsigned_abs() { local } else { time };
         let now = local_or(local.clamp(lower, upper));
         let latest = TimestampMs(local_or(upper));

@@ -82,7 +82,8 @@ impl CoordinatorLog for Partition {
             match self.read_records(&request, ReadMode::ColdCopy) {
                 // The records are lost for good, and the groups whose offsets are readable still need a coordinator.
                 Err(ErrorCode::CorruptMessage) if self.is_corruption_final() => {
-                    let (from, to) = (request.offset, self.end_of_corruption(request.offset)?);
+                    let from = request.offset;
+                    let to = self.end_of_corruption(request.offset)?;
                     tracing::error!(
                         name: "until-repaired",
                         partition = %Self::name(self), %from, %to,

@@ -94,7 +94,8 @@ impl Disk {
             return;
         }
         emit(if is_full { LogDirEvent::Full } else { LogDirEvent::HasSpace }.at(&self.log_dir));
-        let (log_dir, reserve_bytes) = (self.log_dir.path().display(), self.room.reserve_bytes);
+        let log_dir = self.log_dir.path().display();
+        let reserve_bytes = self.room.reserve_bytes;
         if is_full {
             tracing::warn!(
                 %log_dir, reserve_bytes, "the log directory is full: rejecting appends until space is freed"

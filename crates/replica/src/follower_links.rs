@@ -37,7 +37,8 @@ impl FollowerLinks {
 
     /// Records the followers that writes wait for now. Returns those to probe.
     pub fn on_tick(&self, mut awaited: BTreeSet<BrokerId>, now_ms: i64) -> BTreeSet<BrokerId> {
-        let (mut streams, mut suspects) = (self.streams.lock(), self.suspects.lock());
+        let mut streams = self.streams.lock();
+        let mut suspects = self.suspects.lock();
         streams.retain(|_, open| Arc::strong_count(open) > 1);
         // This also discards what was known before a pause of this process.
         suspects.retain(|_, (_, awaited_ms)| now_ms - *awaited_ms <= FOLLOWER_PROBE_TIMEOUT_MS);

@@ -74,7 +74,9 @@ mod tests {
 
     /// Events are seconds and `lost`, `opened`, `restarted` or `wait`. Returns those after which an election is expected.
     fn expecting<'a>(events: &[&'a str], image: &ClusterImage) -> Vec<&'a str> {
-        let (start, mut lost, mut epoch) = (Instant::now(), LostLeaders::default(), BrokerEpoch(1));
+        let start = Instant::now();
+        let mut lost = LostLeaders::default();
+        let mut epoch = BrokerEpoch(1);
         let is_expected_after = |event: &&str| {
             let (seconds, what) = event.split_once(' ').unwrap();
             let now = start + Duration::from_secs_f64(seconds.parse().unwrap());

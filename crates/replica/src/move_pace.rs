@@ -198,7 +198,10 @@ impl Pace {
     /// The share of slow requests in the last unaffected periods. It leaves out the worst run of periods with slow requests,
     /// because a single one may have been a bulk load.
     fn background(&self, periods: usize, first_slow: usize) -> f64 {
-        let (mut requests, mut slow_requests, mut run, mut worst_run) = (0, 0, 0, 0);
+        let mut requests = 0;
+        let mut slow_requests = 0;
+        let mut run = 0;
+        let mut worst_run = 0;
         for period in self.unaffected.iter().take(periods) {
             let slow = period.requests_from(first_slow);
             requests += period.requests_from(0);

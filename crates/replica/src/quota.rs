@@ -42,7 +42,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_time_of_a_transfer_counts_but_idle_time_does_not() {
-        let (quota, ms) = (Quota::default(), Duration::from_millis);
+        let quota = Quota::default();
+        let ms = Duration::from_millis;
         for (spent, pause) in [(0, 250), (125, 125), (300, 0)] {
             tokio::time::sleep(ms(1000)).await;
             let began = Instant::now();

@@ -151,7 +151,8 @@ impl Fetchers {
         }
         let fetcher = by_leader.entry(leader).or_insert_with(|| {
             let assignment = Arc::<Assignment>::default();
-            let (context, streams) = (Arc::clone(&self.context), Arc::clone(&self.streams));
+            let context = Arc::clone(&self.context);
+            let streams = Arc::clone(&self.streams);
             let task = data_threads::spawn(
                 shard,
                 task::critical(
@@ -252,7 +253,8 @@ async fn run(
     streams: Arc<AtomicU64>,
     granter: Arc<Granter>,
 ) {
-    let (mut backoff, mut truncations) = (BACKOFF, Truncations::new());
+    let mut backoff = BACKOFF;
+    let mut truncations = Truncations::new();
     loop {
         while assignment.is_empty() {
             assignment.changed.notified().await;
@@ -491,7 +493,8 @@ impl<'a> Stream<'a> {
     fn apply(&mut self, update: Update) {
         let Update { id, high_watermark, log_start_offset, replicated_offset, awaits_flush, news } = update;
         let Some(following) = self.subscriptions.get(&id) else { return };
-        let (partition, epoch) = (&following.partition, following.leader_epoch);
+        let partition = &following.partition;
+        let epoch = following.leader_epoch;
         if !matches!(news, UpdateKind::Refused(_)) && partition.reset_if_stale(epoch, high_watermark) {
             return self.unsubscribe_and_retry(id, Ok(()));
         }
@@ -575,7 +578,8 @@ impl<'a> Stream<'a> {
 
     /// Sends the collected messages, or only the received byte count once it has grown by a quarter of the credit.
     async fn send(&mut self) -> Result<(), CallError> {
-        let (unreported, credit_bytes) = (self.received_bytes - self.reported_bytes, self.credit_bytes());
+        let unreported = self.received_bytes - self.reported_bytes;
+        let credit_bytes = self.credit_bytes();
         let is_new_credit = self.own_credit_bytes.replace(credit_bytes) != Some(credit_bytes);
         let flow = (is_new_credit || !self.outgoing_grants.is_empty())
             .then(|| FollowerFlow::new(credit_bytes, std::mem::take(&mut self.outgoing_grants)));

@@ -146,7 +146,8 @@ async fn exchange(
     let (done, from_disk) = mpsc::channel(1);
     let read_from_disk =
         futures::stream::poll_fn(|context| to_read.poll_recv(context)).for_each_concurrent(DISK_READS, |read| {
-            let (done, dirty) = (&done, &stream.dirty);
+            let done = &done;
+            let dirty = &stream.dirty;
             async move {
                 let read = task::blocking(move || read.run()).await;
                 // Waits until the sender has taken the previous read. Fails only when the stream ends.

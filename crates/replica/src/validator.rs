@@ -87,7 +87,8 @@ mod tests {
     async fn batches_per_turn(codec: Compression, length: usize, is_valid: bool) -> usize {
         let mut builder = BatchBuilder::new().compression(codec);
         builder.append(TimestampMs(1), None, Some(&vec![0; length]), &[]);
-        let (batch, validator) = (builder.build(), Validator::default());
+        let batch = builder.build();
+        let validator = Validator::default();
         let rules = ValidationRules {
             origin: Origin::Client,
             now: TimestampMs(1),

@@ -176,7 +176,8 @@ impl Budget {
         let grant = Grant { id: self.last_grant_id, class, bytes };
         stream.last_grant_ids[class as usize] = grant.id;
         self.window.on_granted(bytes, now_ms);
-        let (total_bytes, leader_bytes) = (charged_bytes + bytes, leader.window.on_granted(bytes, now_ms));
+        let total_bytes = charged_bytes + bytes;
+        let leader_bytes = leader.window.on_granted(bytes, now_ms);
         stream.grants.push(OpenGrant { grant, at_ms: now_ms, total_bytes, leader_bytes, was_alone, is_overdue: false });
         Some((id, grant))
     }

@@ -432,7 +432,8 @@ impl LeaderState {
 
     /// Checks `min.insync.replicas` against the committed ISR. An acks=all produce must pass this before its append.
     pub fn check_min_in_sync_replicas(&self) -> Result<(), NotEnoughReplicas> {
-        let (in_sync, required) = (self.isr.len(), self.required_in_sync_replicas());
+        let in_sync = self.isr.len();
+        let required = self.required_in_sync_replicas();
         if in_sync < required { Err(NotEnoughReplicas { in_sync, required }) } else { Ok(()) }
     }
 

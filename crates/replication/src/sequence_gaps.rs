@@ -101,7 +101,8 @@ mod tests {
 
     #[test]
     fn a_batch_from_before_an_interruption_stays_a_duplicate() {
-        let (mut tracker, mut producers) = (SequenceGapTracker::default(), ProducerStates::default());
+        let mut tracker = SequenceGapTracker::default();
+        let mut producers = ProducerStates::default();
         let at = |sequence| {
             let offset = Offset(i64::from(sequence));
             ProducerBatch { base_offset: offset, last_offset: offset, ..batch(1, sequence) }

@@ -185,7 +185,8 @@ impl TransactionGate {
     ) -> Result<(), TransactionError> {
         let Some(known) = producers.get(marker.producer.id) else { return Ok(()) };
         check_epoch(known.producer_epoch, marker.producer.epoch)?;
-        let (current, found) = (known.coordinator_epoch, marker.coordinator_epoch);
+        let current = known.coordinator_epoch;
+        let found = marker.coordinator_epoch;
         if found < current {
             return Err(TransactionError::CoordinatorFenced { current, found });
         }

@@ -158,7 +158,8 @@ async fn supervise(
             () = tokio::time::sleep(Duration::from_millis(200)) => None,
         };
         for broker in brokers.iter_mut() {
-            let (node_id, log) = (broker.plan.node_id, broker.plan.log_file.display().to_string());
+            let node_id = broker.plan.node_id;
+            let log = broker.plan.log_file.display().to_string();
             match broker.poll_exit() {
                 Some(status) if status.success() => {
                     info!(node_id, "a broker has shut down; the others continue")

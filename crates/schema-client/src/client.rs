@@ -72,7 +72,8 @@ impl Client {
         if one == other {
             return Ok(true);
         }
-        let (one, other) = (self.resolve(one).await?, self.resolve(other).await?);
+        let one = self.resolve(one).await?;
+        let other = self.resolve(other).await?;
         if one.format != other.format || one.dependencies != other.dependencies {
             return Ok(false);
         }

@@ -91,7 +91,8 @@ impl Config {
             (Some("SASL_INHERIT"), _) | (_, Some("SASL_OAUTHBEARER_INHERIT")) => config.with_sasl_settings(lookup),
             (_, Some("OAUTHBEARER")) => {
                 let issuer = require("bearer.auth.issuer.endpoint.url")?;
-                let (id, secret) = (require("bearer.auth.client.id")?, require("bearer.auth.client.secret")?);
+                let id = require("bearer.auth.client.id")?;
+                let secret = require("bearer.auth.client.secret")?;
                 config.with_sasl_settings(&|name| match name {
                     "sasl.mechanism" => Some("OAUTHBEARER".to_owned()),
                     "sasl.jaas.config" => {

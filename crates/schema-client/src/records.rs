@@ -124,7 +124,8 @@ impl Serializer {
     /// Chooses a Protobuf message other than the schema's first.
     pub fn with_message(self, name: &str) -> Result<Self, Error> {
         let Model::Protobuf(schema) = self.schema.model() else {
-            let (id, format) = (self.id, self.schema.format());
+            let id = self.id;
+            let format = self.schema.format();
             return Err(Error::Config(format!("schema {id} is {format}; only Protobuf has messages to choose from")));
         };
         let message = schema.message(Some(name)).map_err(|error| Error::Config(error.to_string()))?;

@@ -53,7 +53,8 @@ impl Transport {
     /// Tries each server once. While one says that it is busy or unavailable, it tries again until the timeout.
     /// The request must be safe to repeat.
     pub(crate) async fn send<T: DeserializeOwned>(&self, method: Method, path: &str, body: Bytes) -> Result<T, Error> {
-        let (urls, started) = (&self.config.urls, Instant::now());
+        let urls = &self.config.urls;
+        let started = Instant::now();
         loop {
             let first = self.preferred.load(Ordering::Relaxed);
             let mut failure: Option<Error> = None;
@@ -86,7 +87,8 @@ impl Transport {
     }
 
     async fn send_to(&self, index: usize, method: &Method, path: &str, body: &Bytes) -> Result<Bytes, Error> {
-        let (url, pool) = (&self.config.urls[index], &self.pools[index]);
+        let url = &self.config.urls[index];
+        let pool = &self.pools[index];
         let request = Request::builder().method(method).uri(format!("{url}{path}"));
         let request = request.header(ACCEPT, MEDIA_TYPE).header(CONTENT_TYPE, MEDIA_TYPE);
         let request = request.header(WAIT_HEADER, self.wait().as_millis().to_string());

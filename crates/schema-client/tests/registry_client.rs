@@ -20,11 +20,13 @@ async fn serve(respond: fn(&str) -> (u16, String)) -> (String, Requests) {
 /// Accepts so many connections. After so many responses on one, it reads a further request and closes it.
 async fn serve_limited(respond: fn(&str) -> (u16, String), connections: usize, responses: usize) -> (String, Requests) {
     let listener = net::bind("127.0.0.1", 0).await.unwrap();
-    let (url, requests) = (format!("http://{}", listener.local_addr().unwrap()), Requests::default());
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let requests = Requests::default();
     let seen = Arc::clone(&requests);
     task::spawn(async move {
         for _ in 0..connections {
-            let (mut stream, seen) = (BufReader::new(listener.accept().await.unwrap().0), Arc::clone(&seen));
+            let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+            let seen = Arc::clone(&seen);
             task::spawn(async move {
                 for _ in 0..responses {
                     let Some(head) = read_head(&mut stream).await else { return };
@@ -67,7 +69,8 @@ fn large(path: &str) -> (u16, String) {
 
 #[tokio::test]
 async fn schemas_come_once_from_the_server_that_answers() {
-    let ((bad, refused), (good, served)) = (serve(|_| (503, String::new())).await, serve(long).await);
+    let (bad, refused) = serve(|_| (503, String::new())).await;
+    let (good, served) = serve(long).await;
     let client = client(&format!("{bad},{good}/")).unwrap();
     for id in [1, 1, 2] {
         assert_eq!(client.decode(&[0, 0, 0, 0, id, 14], None).await.unwrap().unwrap().json.to_string(), "7");

@@ -210,7 +210,8 @@ fn write_string(out: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
 
 /// For a raw value, the parser reports a trailing comma as a bad key or a missing value.
 fn trailing_comma(text: &str, error: &serde_json::Error) -> Option<DataError> {
-    let (line, column) = (error.line(), error.column());
+    let line = error.line();
+    let column = error.column();
     let start: usize = text.split_inclusive('\n').take(line.checked_sub(1)?).map(str::len).sum();
     let before = text.get(..start + column)?.strip_suffix(['}', ']'])?;
     (error.is_syntax() && before.trim_end().ends_with(','))

@@ -47,7 +47,8 @@ impl Resolution {
     /// Each dependency comes before those that use it.
     #[must_use]
     pub fn finish(mut self) -> Vec<Dependency> {
-        let (direct, mut ordered) = (std::mem::take(&mut self.direct), Vec::new());
+        let direct = std::mem::take(&mut self.direct);
+        let mut ordered = Vec::new();
         self.order(direct, &mut ordered);
         ordered
     }

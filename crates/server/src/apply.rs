@@ -49,7 +49,8 @@ pub fn requested(config: &BrokerConfig) -> Option<Request> {
 pub async fn keep_trying(request: Option<Request>, opened: impl Future<Output = ()>) {
     let Some(Request { file, bootstrap }) = request else { return };
     opened.await;
-    let (mut backoff, mut reported) = (BACKOFF, String::new());
+    let mut backoff = BACKOFF;
+    let mut reported = String::new();
     loop {
         let attempt = async { run(command(&file)?.args(["--bootstrap-server", bootstrap.as_str()])).await };
         let Err(error) = attempt.await else { return };

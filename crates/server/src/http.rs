@@ -142,7 +142,9 @@ async fn accept(
     access: Access,
 ) {
     let spawn = |stream, peer, slot: Slot| {
-        let (tls, phase, pages) = (tls.clone(), phase.clone(), pages.clone());
+        let tls = tls.clone();
+        let phase = phase.clone();
+        let pages = pages.clone();
         let access = access.clone();
         task::spawn(async move {
             let serving = slot.unless_evicted(async {

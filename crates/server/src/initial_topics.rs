@@ -23,7 +23,8 @@ pub fn requested() -> Vec<CreateTopic> {
     let variable = |name| std::env::var(name).unwrap_or_default();
     // Any other program may have set a variable without the prefix.
     let debeziums = if settings::is_image() { variable("CREATE_TOPICS") } else { String::new() };
-    let (kafkas, separators) = (variable("KAFKA_CREATE_TOPICS"), variable("KAFKA_CREATE_TOPICS_SEPARATOR"));
+    let kafkas = variable("KAFKA_CREATE_TOPICS");
+    let separators = variable("KAFKA_CREATE_TOPICS_SEPARATOR");
     let parse_or_warn = |entry: &str| {
         let topic = parse(entry);
         if topic.is_none() {

@@ -53,7 +53,8 @@ pub fn start(node: &Node, bound: Option<Bound>) -> Option<Registry> {
     if let Some(Bound { socket, settings }) = bound {
         let secured = node.security().listener(&settings.secured_as.name).expect("every client listener is loaded");
         let listener = Listener { socket, tls: secured.tls().cloned(), sasl: secured.sasl().cloned() };
-        let (registry, opened) = (registry.clone(), node.opened());
+        let registry = registry.clone();
+        let opened = node.opened();
         task::spawn(task::critical("schema registry", async move {
             // Until then, the users and ACLs may be those from before the restart.
             opened.await;

@@ -37,7 +37,8 @@ pub fn read(arguments: &ServeArguments) -> anyhow::Result<ReadConfig> {
 pub fn read_from(named_file: Option<&Path>, overrides: &[String]) -> anyhow::Result<ReadConfig> {
     let mut environment = environment::properties(variables());
     let is_left_to_variables = is_image_without_file() && named_file.is_none();
-    let (mut warnings, mut debezium) = (Vec::new(), BTreeMap::new());
+    let mut warnings = Vec::new();
+    let mut debezium = BTreeMap::new();
     if is_left_to_variables {
         debezium = debezium::properties(&variables().collect(), &environment, &mut warnings);
     }

@@ -48,7 +48,8 @@ impl Discovery {
     /// Fills in the node id and the quorum. An empty broker may wait here. `None` if the node does not use discovery.
     pub async fn start(config: &mut BrokerConfig) -> anyhow::Result<Option<Self>> {
         let Some(connect) = setting(config, CONNECT) else { return Ok(None) };
-        let (ensemble, mut host_lock) = (Ensemble::parse(connect), HostLock::new(connect, config));
+        let ensemble = Ensemble::parse(connect);
+        let mut host_lock = HostLock::new(connect, config);
         let is_first_on_host = host_lock.acquire().await;
         if !uses_discovery(config) {
             return Ok(None);
@@ -68,7 +69,8 @@ impl Discovery {
         } else if !is_first_on_host && Session::open(&ensemble).await.is_err() {
             return Err(host_lock.refusal(config).await);
         }
-        let (node_id, address) = (config.node_id, config.peer.advertised.clone());
+        let node_id = config.node_id;
+        let address = config.peer.advertised.clone();
         let (view, views) = watch::channel(ClusterView::default());
         let (running_sender, running) = watch::channel(BTreeSet::new());
         task::spawn(Publisher { node_id, address, ensemble, host_lock, views, running: running_sender }.run(session));
@@ -86,7 +88,9 @@ impl Discovery {
         loop {
             let view = ClusterView::of(&images.borrow_and_update());
             if self.view.borrow().ne(&view) {
-                let (paths, node_id, brokers) = (self.directories.clone(), self.node_id, view.brokers.clone());
+                let paths = self.directories.clone();
+                let node_id = self.node_id;
+                let brokers = view.brokers.clone();
                 self.view.send_replace(view);
                 if let Err(error) = task::blocking(move || stored::write_peers(&paths, node_id, brokers)).await {
                     warn!(%error, "cannot store the addresses of the other brokers");

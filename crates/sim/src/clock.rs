@@ -53,7 +53,8 @@ mod tests {
     fn the_standard_library_sees_simulated_time_and_then_real_time_again() {
         let real = SystemTime::now();
         set(Some(Duration::ZERO));
-        let (began, epoch) = (Instant::now(), SystemTime::now());
+        let began = Instant::now();
+        let epoch = SystemTime::now();
         set(Some(Duration::from_secs(90)));
         assert_eq!(began.elapsed(), Duration::from_secs(90));
         assert_eq!(epoch.duration_since(UNIX_EPOCH).ok(), Some(crate::cluster::EPOCH));

@@ -185,10 +185,12 @@ impl Cluster {
             processes.insert(i32::from(id), Rc::clone(&process));
             let machine = Machine::default();
             machines.insert(i32::from(id), machine.clone());
-            let (allows_broker_failures, is_combined) = (options.allows_broker_failures, options.is_combined(id));
+            let allows_broker_failures = options.allows_broker_failures;
+            let is_combined = options.is_combined(id);
             sim.host(host_name(id), move || {
                 let run = run_broker(host_name(id), mounted.clone(), Rc::clone(&process));
-                let (process, machine) = (Rc::clone(&process), machine.clone());
+                let process = Rc::clone(&process);
+                let machine = machine.clone();
                 async move {
                     if process.is_down.get() {
                         return close_client_connections(is_combined).await;

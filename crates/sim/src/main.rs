@@ -262,7 +262,8 @@ fn run_many(arguments: &Arguments) -> ExitCode {
     });
     let mut failed = failed.into_inner().expect("the lock is not poisoned");
     failed.sort_unstable();
-    let (hours, minutes) = (count as f64 * arguments.minutes / 60.0, started.elapsed().as_secs_f64() / 60.0);
+    let hours = count as f64 * arguments.minutes / 60.0;
+    let minutes = started.elapsed().as_secs_f64() / 60.0;
     let work = match arguments.quorum_changes {
         true => format!("of quorum changes in {minutes:.1} minutes"),
         false if arguments.availability => format!("of availability in {minutes:.1} minutes"),
@@ -332,6 +333,7 @@ fn run_in_a_process(seed: u64, arguments: &Arguments, without: Option<&str>) -> 
     if output.status.success() {
         return Ok(());
     }
-    let (stdout, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let errors = String::from_utf8_lossy(&output.stderr);
     Err(format!("seed {seed}: {}\n{stdout}{errors}", output.status))
 }

@@ -82,7 +82,9 @@ impl Run {
         let setting = |node| QuorumSetting { is_static: style == 2 && node <= 3, addresses: addresses.clone() };
         let settings = (1..=NODES).map(|node| (node, setting(node))).collect();
         let notes = vec![format!("  {:?}, node 1 has {:?}", options.properties, setting(1))];
-        let (checker, topics, counts) = (Checker::new(), BTreeSet::new(), Counts::new());
+        let checker = Checker::new();
+        let topics = BTreeSet::new();
+        let counts = Counts::new();
         let run =
             Self { cluster, random, checker, requests, ports, settings, voters, original: None, topics, counts, notes };
         (1..=NODES).for_each(|node| run.configure(node));

@@ -83,7 +83,8 @@ mod machine {
 
     #[divan::bench]
     fn memory_copy(bencher: Bencher) {
-        let (from, mut to) = (vec![1_u8; 64 * MIB], vec![0_u8; 64 * MIB]);
+        let from = vec![1_u8; 64 * MIB];
+        let mut to = vec![0_u8; 64 * MIB];
         bencher.counter(BytesCount::new(64 * MIB)).bench_local(|| black_box(&mut to).copy_from_slice(black_box(&from)));
     }
 

@@ -111,7 +111,8 @@ impl LogDir {
     pub(crate) fn open_at(path: &Path, start_id: Uuid, progress: LoadProgress) -> Result<Self, StorageError> {
         fs::create_private_dir_durably(path).at(path)?;
         let lock = Lock::take(path)?;
-        let (mut facts, mut last_run) = (DirectoryFacts::default(), LastRun::default());
+        let mut facts = DirectoryFacts::default();
+        let mut last_run = LastRun::default();
         facts.has_failure_marker = markers::exists(path, FAILED_FILE);
         last_run.lacks_high_watermarks = !markers::exists(path, HIGH_WATERMARK_CHECKPOINT);
         if matches!(Stage::of(path), Ok(Some(Stage::Imported))) {
@@ -235,7 +236,8 @@ impl LogDir {
     }
 
     fn change_features(&self, change: impl FnOnce(&mut BTreeMap<String, i16>)) -> Result<(), StorageError> {
-        let (_changing, path) = (self.changing_features.lock(), self.path.join(MetaProperties::FILE_NAME));
+        let _changing = self.changing_features.lock();
+        let path = self.path.join(MetaProperties::FILE_NAME);
         let recorded = meta_properties::parse_features(&fs::read_to_string(&path).at(&path)?);
         let mut required = recorded.clone();
         change(&mut required);
@@ -300,7 +302,8 @@ impl LogDir {
     /// that cannot be renamed stays and does not hold up the others; the first such error is returned.
     pub fn delete_all(&self, logs: impl IntoIterator<Item = Log>, now: TimestampMs) -> Result<(), StorageError> {
         let logs: Vec<Log> = logs.into_iter().collect();
-        let (mut removal, mut outcome) = (self.begin_removal(logs.iter().map(Log::directory))?, Ok(()));
+        let mut removal = self.begin_removal(logs.iter().map(Log::directory))?;
+        let mut outcome = Ok(());
         for log in logs {
             outcome = outcome.and(removal.delete(&log, now));
         }

@@ -75,7 +75,8 @@ impl Segment {
 
     /// For lookups by offset. It creates and changes no file.
     pub fn for_reading(directory: &Path, base_offset: Offset) -> Result<Self, StorageError> {
-        let (path_of, base) = (|suffix| file_path(directory, base_offset, suffix), base_offset.value());
+        let path_of = |suffix| file_path(directory, base_offset, suffix);
+        let base = base_offset.value();
         let file = LazyFile::for_reading(path_of(LOG_SUFFIX))?;
         let size = file.handle()?.metadata().at(file.path())?.len();
         let offset_index = match path_of(OFFSET_INDEX_SUFFIX) {
@@ -280,7 +281,8 @@ impl Segment {
     /// Prepares segments for [`LazyFile::unlink_all`]. It opens the files that may still be written or flushed, and within
     /// the limit on open files those that only readers may want. After an error, it closes the files that it has opened.
     pub fn prepare_unlink(segments: &[Arc<Self>]) -> Result<(), StorageError> {
-        let (mut needed, mut wanted) = (vec![], vec![]);
+        let mut needed = vec![];
+        let mut wanted = vec![];
         for segment in segments {
             for file in segment.files().into_iter().filter(|file| !file.is_open()) {
                 let may_be_flushed = Arc::ptr_eq(file, &segment.file) && Arc::strong_count(file) > 1;

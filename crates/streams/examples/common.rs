@@ -59,7 +59,8 @@ impl Demo {
 
     /// Creates a topic with one partition, at whose beginning the share group [`Demo::id`] starts. Returns its full name.
     pub async fn queue(&self, name: &str) -> Result<String> {
-        let (name, mut admin) = (format!("{}-{name}", self.id), self.admin().await?);
+        let name = format!("{}-{name}", self.id);
+        let mut admin = self.admin().await?;
         let topic = make!(CreatableTopic { name: name.as_str().into(), num_partitions: 1, replication_factor: -1 });
         admin.create_topic(topic).await?;
         let start = [((name.clone(), 0), 0)].into();

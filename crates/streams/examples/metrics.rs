@@ -49,7 +49,8 @@ async fn main() -> anyhow::Result<()> {
     let app = topology.start(demo.settings())?;
 
     for (Windowed { key, window }, summary) in demo.read::<Windowed<String>, Summary>(&app, &summaries, 3).await? {
-        let (minute, mean) = ((window.start - demo.start) / 60_000, summary.sum / f64::from(summary.samples));
+        let minute = (window.start - demo.start) / 60_000;
+        let mean = summary.sum / f64::from(summary.samples);
         println!("{key}, minute {minute}: mean {mean}%, max {}%", summary.max);
     }
     app.close().await?;

@@ -70,7 +70,8 @@ impl Task {
         work: impl FnOnce(&mut Self) -> Result<()>,
         origin: impl Fn() -> Origin,
     ) -> Result<()> {
-        let (outputs, late) = (self.output.len(), self.late.count);
+        let outputs = self.output.len();
+        let late = self.late.count;
         self.set_savepoint();
         let guard = PanicReport(&origin, self.partition);
         let outcome = work(self).and_then(|()| self.check_writes(plan, outputs));
@@ -196,7 +197,8 @@ impl Task {
         let Origin { key, value, headers, .. } = origin;
         let whole = Some(letter(None, key, value, headers.clone())).filter(fits);
         let letter = whole.unwrap_or_else(|| {
-            let (position, topic) = (origin.position(self.partition), &plan.topics[topic]);
+            let position = origin.position(self.partition);
+            let topic = &plan.topics[topic];
             log_warning(format_args!("{position} is too large for {topic}; its dead letter has no value"));
             let without_value = Some(letter(Some("value"), key, &None, headers.clone())).filter(fits);
             without_value.unwrap_or_else(|| letter(Some("key,value,headers"), &None, &None, Headers::default()))
@@ -221,7 +223,8 @@ impl Origin {
 
     /// A closed window or a timer, with the key and value that a record would have for it.
     pub(crate) fn entry(plan: &Plan, store: StoreId, key: Option<Vec<u8>>, value: Option<&[u8]>) -> Self {
-        let (key, value) = (key.map(Bytes::from), value.map(Bytes::copy_from_slice));
+        let key = key.map(Bytes::from);
+        let value = value.map(Bytes::copy_from_slice);
         Self { topic: plan.changelogs[store].clone(), offset: None, key, value, headers: Headers::default() }
     }
 

@@ -72,7 +72,8 @@ proptest! {
         has_dead_letters: bool,
     ) {
         let settings = if has_dead_letters { &[SMALL, DEAD][..] } else { &[SMALL] };
-        let (mut all, mut good) = (driver(settings, everything), driver(settings, everything));
+        let mut all = driver(settings, everything);
+        let mut good = driver(settings, everything);
         let mut failed = Vec::new();
         for ((key, value, jitter), offset) in records.into_iter().chain([(0, 9, 1000)]).zip(0..) {
             // A stop for the value 1 would write a warning each time.

@@ -92,7 +92,8 @@ pub(crate) fn apply<V, A: Codec>(
     out: &mut Vec<u8>,
 ) -> Result<(A, i64)> {
     let (old_time, old) = stored.map(decode_timed).transpose()?.unzip();
-    let (aggregate, time) = (step(old, value)?, time.max(old_time.unwrap_or(time)));
+    let aggregate = step(old, value)?;
+    let time = time.max(old_time.unwrap_or(time));
     encode_timed(time, &aggregate, out)?;
     Ok((aggregate, time))
 }
@@ -101,7 +102,8 @@ fn fold<K: Codec, V: Codec, A: Codec>(stream: &Stream<K, V>, name: &str, step: i
     let input = stream.partitioned(name);
     let store = input.topology.edit(|graph| graph.add_store(name, input.source, None));
     let changes = input.then(move |task, key, value, time, next| {
-        let (mut stored_key, mut buffer) = (task.buffer(), task.buffer());
+        let mut stored_key = task.buffer();
+        let mut buffer = task.buffer();
         table_key(&key, &mut stored_key)?;
         let (aggregate, time) =
             task.store(store).update(&stored_key, &mut buffer, |old, out| apply(&step, old, (value, time), out))?;

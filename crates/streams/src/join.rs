@@ -31,7 +31,8 @@ impl<K: Codec, V: Codec> Stream<K, V> {
         join: impl Fn(V, Option<T>) -> R + Send + Sync + 'static,
     ) -> Stream<K, R> {
         self.topology.assert_same(&table.changes.topology);
-        let (store, reader) = (table.store, table.reader());
+        let store = table.store;
+        let reader = table.reader();
         let (name, repartition) = self.topology.edit(|graph| {
             let name = graph.stores[store].name.clone();
             let mut candidates = (1..=graph.topics.len() + 1).map(|number| format!("{name}-join-{number}"));
@@ -61,8 +62,10 @@ impl<K: Codec, V: Codec> Stream<K, V> {
         windows: JoinWindows,
         join: impl Fn(&V, &W) -> R + Send + Sync + 'static,
     ) -> Stream<K, R> {
-        let (left_name, right_name) = (format!("{name}-left"), format!("{name}-right"));
-        let (left, right) = (self.partitioned(&left_name), other.partitioned(&right_name));
+        let left_name = format!("{name}-left");
+        let right_name = format!("{name}-right");
+        let left = self.partitioned(&left_name);
+        let right = other.partitioned(&right_name);
         left.link(&right);
         let JoinWindows { before, after, grace } = windows;
         let retention = (before + after + grace).max(1);
@@ -72,7 +75,8 @@ impl<K: Codec, V: Codec> Stream<K, V> {
                 Expiry { horizon: Some(horizon), ..Expiry::new(move |task, _, id| expire(task, id, retention)) };
             self.topology.edit(|graph| graph.add_store(name, left.source, Some(expiry)))
         };
-        let (own, other) = (add_store(&left_name), add_store(&right_name));
+        let own = add_store(&left_name);
+        let other = add_store(&right_name);
         let left_side = Side { name: left_name, own, other, before, after, retention };
         let right_side = Side { name: right_name, own: other, other: own, before: after, after: before, retention };
         let join = Arc::new(join);
@@ -106,7 +110,8 @@ impl Side {
         next: &Outlet<K, R>,
     ) -> Result<()> {
         task.check_partitioner(&key, &self.name)?;
-        let (mut start, mut end) = (task.buffer(), task.buffer());
+        let mut start = task.buffer();
+        let mut end = task.buffer();
         key_prefix(&key, &mut start)?;
         self.remember(task, &start, value, time)?;
 
@@ -132,7 +137,8 @@ impl Side {
             task.count_late(self.own, time);
             return Ok(());
         }
-        let (mut index, mut stored) = (task.buffer(), task.buffer());
+        let mut index = task.buffer();
+        let mut stored = task.buffer();
         encode_stored(value, &mut stored)?;
         let store = task.store(self.own);
         index.extend_from_slice(&time_prefix(time));

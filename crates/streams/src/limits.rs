@@ -70,13 +70,15 @@ impl Limits {
         if self.always_fits(bytes) {
             return Ok(());
         }
-        let (size, limit) = (bytes + self.record_overhead, self.max_request_bytes);
+        let size = bytes + self.record_overhead;
+        let limit = self.max_request_bytes;
         if limit < size {
             return Err(format!("the record has {size} bytes, and max.request.size or buffer.memory is {limit}"));
         }
         let mut batch = BatchBuilder::new().compression(self.compression);
         batch.append_record(TimestampMs(0), key, value, headers);
-        let (size, limit) = (batch.build().len(), self.max_message_bytes);
+        let size = batch.build().len();
+        let limit = self.max_message_bytes;
         if limit < size {
             return Err(format!("the record has {size} bytes, and the topic's max.message.bytes is {limit}"));
         }

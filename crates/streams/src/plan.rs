@@ -98,7 +98,8 @@ impl Plan {
 
     /// The sub-topologies that a sub-topology's output reaches through topics. In a loop, they include itself.
     pub(crate) fn downstream(&self, subtopology: usize) -> BTreeSet<usize> {
-        let (mut reached, mut unvisited) = (BTreeSet::new(), vec![subtopology]);
+        let mut reached = BTreeSet::new();
+        let mut unvisited = vec![subtopology];
         while let Some(writer) = unvisited.pop() {
             let written = (0..self.sources.len()).filter(|source| self.writers(*source).any(|one| one == writer));
             unvisited
@@ -224,7 +225,8 @@ impl Plan {
 fn subtopologies(graph: &Graph) -> Vec<Subtopology> {
     let mut labels: Vec<usize> = (0..graph.sources.len()).collect();
     for (one, other) in &graph.links {
-        let (kept, replaced) = (labels[*one], labels[*other]);
+        let kept = labels[*one];
+        let replaced = labels[*other];
         labels.iter_mut().filter(|label| **label == replaced).for_each(|label| *label = kept);
     }
     let mut parts: BTreeMap<usize, Subtopology> = BTreeMap::new();

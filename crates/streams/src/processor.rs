@@ -169,7 +169,8 @@ impl<K: Codec, L, W> Context<'_, K, L, W> {
     }
 
     pub fn get<S: Codec, T: Codec>(&mut self, store: &KeyValueStore<S, T>, key: &S) -> Result<Option<T>> {
-        let (store, mut buffer) = (self.connected(store.id)?, self.task.buffer());
+        let store = self.connected(store.id)?;
+        let mut buffer = self.task.buffer();
         let value = Reader::plain().get(self.task.store(store), key, &mut buffer);
         self.task.recycle(buffer);
         value

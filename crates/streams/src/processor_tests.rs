@@ -172,7 +172,8 @@ proptest! {
         changes in prop::collection::vec((0..2_usize, 0..4_u32, prop::option::of(0..9_u32)), 0..40),
     ) {
         let topology = Topology::new();
-        let (left, right) = (topology.table::<u32, u32>("0"), topology.table::<u32, u32>("1").filter(|_, value| *value != 0));
+        let left = topology.table::<u32, u32>("0");
+        let right = topology.table::<u32, u32>("1").filter(|_, value| *value != 0);
         let joins = [
             left.join("inner", &right, |left, right| (Some(left), Some(right))),
             left.left_join("left", &right, |left, right| (Some(left), right)),
@@ -180,7 +181,8 @@ proptest! {
         ];
         joins.iter().enumerate().for_each(|(index, join)| join.to(&format!("out-{index}")));
         let mut driver = TestDriver::new(topology).unwrap();
-        let (mut sides, mut replayed) = ([[None; 4]; 2], [(); 3].map(|()| BTreeMap::new()));
+        let mut sides = [[None; 4]; 2];
+        let mut replayed = [(); 3].map(|()| BTreeMap::new());
         for (side, key, value) in changes {
             driver.send(&side.to_string(), key, value, 0).unwrap();
             sides[side][key as usize] = value.filter(|value| side == 0 || *value != 0);

@@ -98,7 +98,8 @@ impl Application {
     /// The value of a key. Fails with [`Error::NotLocal`] if another instance has the key's partition.
     pub async fn get<K: Codec, V: Clone + Send + 'static>(&self, table: &Table<K, V>, key: K) -> Result<Option<V>> {
         self.topology.assert_same(&table.changes.topology);
-        let (store, reader) = (table.store, table.reader());
+        let store = table.store;
+        let reader = table.reader();
         self.query(store, move |tasks, partitions| reader.find(tasks, (store, partitions), &key)).await
     }
 
@@ -116,7 +117,8 @@ impl Application {
         limit: usize,
     ) -> Result<Vec<(K, V)>> {
         self.topology.assert_same(&table.changes.topology);
-        let (store, reader) = (table.store, table.reader());
+        let store = table.store;
+        let reader = table.reader();
         self.query(store, move |tasks, _| reader.entries(tasks, store, after.as_ref(), limit)).await
     }
 

@@ -168,7 +168,8 @@ impl<K: Codec, V: Clone + 'static> Stream<K, V> {
 impl<K: Codec, V: Codec> Stream<K, V> {
     /// Writes the records to a topic, partitioned by key, with their event times as timestamps.
     pub fn to(&self, topic: &str) {
-        let (keys, values) = (ReaderCheck::new(topic, Part::Key), ReaderCheck::new(topic, Part::Value));
+        let keys = ReaderCheck::new(topic, Part::Key);
+        let values = ReaderCheck::new(topic, Part::Value);
         let topic = self.topology.edit(|graph| graph.add_sink(self.source, Topic::External(topic.to_owned())));
         self.attach(move |task, key, value, time| {
             keys.run(&key)?;

@@ -85,7 +85,8 @@ impl<K: Codec, V: Clone + 'static> Table<K, V> {
 
     fn derive<W: Clone + 'static>(&self, derive: impl Fn(&K, V) -> Option<W> + Send + Sync + 'static) -> Table<K, W> {
         let derive = Arc::new(derive);
-        let (on_lookup, view) = (Arc::clone(&derive), Arc::clone(&self.view));
+        let on_lookup = Arc::clone(&derive);
+        let view = Arc::clone(&self.view);
         let changes = self.changes.then(move |task, key, value: Option<V>, time, next| {
             let value = value.and_then(|value| derive(&key, value));
             next.forward(task, key, value, time)
@@ -146,7 +147,8 @@ pub(crate) fn write_entry<K: Codec, V: Codec>(
     value: Option<&V>,
     time: i64,
 ) -> Result<()> {
-    let (mut stored_key, mut stored_value) = (task.buffer(), task.buffer());
+    let mut stored_key = task.buffer();
+    let mut stored_value = task.buffer();
     table_key(key, &mut stored_key)?;
     if let Some(value) = value {
         encode_timed(time, value, &mut stored_value)?;

@@ -50,7 +50,8 @@ impl<K: Codec, V: Clone + 'static> Table<K, V> {
     ) -> Table<K, R> {
         self.changes.link(&other.changes);
         let store = self.changes.topology.edit(|graph| graph.add_store(name, self.changes.source, None));
-        let (results, combine) = (Outlet::new(), Arc::new(combine));
+        let results = Outlet::new();
+        let combine = Arc::new(combine);
         let mirrored = Arc::clone(&combine);
         self.feed(name, other, (store, Arc::clone(&results)), move |left, right| combine(left, right));
         other.feed(name, self, (store, Arc::clone(&results)), move |right, left| mirrored(left, right));
@@ -65,7 +66,9 @@ impl<K: Codec, V: Clone + 'static> Table<K, V> {
         (store, results): (StoreId, Arc<Outlet<K, Option<R>>>),
         combine: impl Fn(Option<V>, Option<W>) -> Option<R> + Send + Sync + 'static,
     ) {
-        let (name, other_store, reader) = (name.to_owned(), other.store, other.reader());
+        let name = name.to_owned();
+        let other_store = other.store;
+        let reader = other.reader();
         self.changes.attach(move |task: &mut Task, key, value, time| -> Result<()> {
             task.check_partitioner(&key, &name)?;
             let mut stored_key = task.buffer();

@@ -199,7 +199,8 @@ impl Task {
         is_repartition: bool,
         (key, value, time): (&K, &V, i64),
     ) -> Result<()> {
-        let (key, value) = (self.encode(key)?, self.encode(value)?);
+        let key = self.encode(key)?;
+        let value = self.encode(value)?;
         let partition = (is_repartition && key.is_none()).then_some(0);
         let mut headers = self.headers.0.clone();
         // A header that names the input's schema would take priority over the id in the output.

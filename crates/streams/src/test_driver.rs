@@ -80,7 +80,8 @@ impl TestDriver {
     ) -> Result<()> {
         let source = self.plan.source_of(topic).ok_or_else(|| Error::Topics(format!("{topic} is not an input")))?;
         let topic = self.plan.sources[source].topic;
-        let (key, value) = (encode(&key)?, encode(&value)?);
+        let key = encode(&key)?;
+        let value = encode(&value)?;
         self.append(Output { topic, partition: None, time: Some(timestamp), key, value, headers: headers.0 });
         self.settle()
     }

@@ -234,7 +234,8 @@ impl<K: Codec, V: Codec> WindowedTable<K, V> {
 
     /// A query for the open windows of `key`, given the tasks and the store's partition count.
     pub(crate) fn query(&self, key: K) -> impl FnOnce(&[Task], i32) -> Result<Vec<(Window, V)>> + Send + use<K, V> {
-        let (store, open_windows) = (self.store, Arc::clone(&self.open_windows));
+        let store = self.store;
+        let open_windows = Arc::clone(&self.open_windows);
         move |tasks, partitions| {
             let find = |store: &Store| Ok(Some(open_windows(store, &key)?).filter(|windows| !windows.is_empty()));
             Ok(find_local(tasks, (store, partitions), &key, find)?.unwrap_or_default())

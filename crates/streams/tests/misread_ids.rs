@@ -18,7 +18,8 @@ impl Registered for Balance {
 /// A registry in which the id 1 is another schema for the readers of the topic `eu`.
 async fn serve(listener: net::TcpListener) {
     loop {
-        let (mut stream, mut head) = (BufReader::new(listener.accept().await.unwrap().0), String::new());
+        let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+        let mut head = String::new();
         while stream.read_line(&mut head).await.unwrap() > "\r\n".len() {}
         let schema = if head.contains("?subject=eu-") { "double" } else { "long" };
         let body = format!(r#"{{"subject":"Balance","version":1,"id":1,"schema":"\"{schema}\""}}"#);

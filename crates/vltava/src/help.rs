@@ -25,7 +25,8 @@ pub fn group_by_task(program: Command) -> Command {
         let mut section = section.subcommands(commands).subcommand_help_heading(heading).help_template("{all-args}");
         format!("{}\n", section.render_help().ansi())
     });
-    let (sections, header) = (String::from_iter(sections), *program.get_styles().get_header());
+    let sections = String::from_iter(sections);
+    let header = *program.get_styles().get_header();
     program.help_template(format!(
         "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{sections}{header}Options:{header:#}\n{{options}}{{after-help}}"
     ))

@@ -52,7 +52,8 @@ impl Topics {
     }
 
     fn encode(entries: &mut impl Iterator<Item = (String, impl AsRef<str>)>) -> Self {
-        let (mut text, mut previous) = (String::new(), String::new());
+        let mut text = String::new();
+        let mut previous = String::new();
         while text.len() < MAX_BYTES
             && let Some((name, partitions)) = entries.next()
         {

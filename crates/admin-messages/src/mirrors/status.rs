@@ -266,7 +266,9 @@ mod tests {
     #[test]
     fn the_newest_leader_counts_and_an_unreported_partition_makes_the_lag_unknown() {
         let report = |metadata_offset, leader_epoch, high_watermark| {
-            let (topic, state, source) = ("t".to_owned(), State::Copying, Some((100, 300)));
+            let topic = "t".to_owned();
+            let state = State::Copying;
+            let source = Some((100, 300));
             let status = PartitionStatus { topic, leader_epoch, high_watermark, state, source, ..Default::default() };
             let mirror =
                 MirrorStatus { topics: [("t".into(), 2)].into(), partitions: vec![status], ..Default::default() };

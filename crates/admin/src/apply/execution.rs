@@ -106,7 +106,8 @@ async fn send(
     validate_only: bool,
 ) -> anyhow::Result<Vec<Refusal>> {
     admin.restart_time_limit();
-    let (first, changes) = (&batch[0], batch.iter().map(|step| &step.change));
+    let first = &batch[0];
+    let changes = batch.iter().map(|step| &step.change);
     let alone = |cause: Option<String>| Vec::from_iter(cause.map(|cause| Refusal::from(first.problem(cause))));
     Ok(match &first.change {
         Change::CreateTopic { .. } => {
@@ -233,7 +234,8 @@ fn explain(step: &Step, error: &ApiError) -> String {
 /// The registry judges a schema against what it has now. One that depends on an earlier step is only parsed, if it can be.
 async fn validate_schemas(registry: &Client, steps: &[Step]) -> Vec<Refusal> {
     let mut problems = vec![];
-    let (mut changed, mut pending) = (BTreeSet::new(), BTreeSet::<&String>::new());
+    let mut changed = BTreeSet::new();
+    let mut pending = BTreeSet::<&String>::new();
     for step in steps {
         match &step.change {
             Change::SetCompatibility { subject, .. } => _ = changed.insert(subject),

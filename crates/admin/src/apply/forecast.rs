@@ -11,7 +11,8 @@ impl Plan {
     /// Says what the plan will do. Marks the steps that turn out to be destructive, and refuses those that lock out the
     /// caller, whose client has this id.
     pub async fn forecast(&mut self, admin: &mut Admin, state: &State, client_id: String) -> Forecast {
-        let (mut facts, changes) = (state.facts(client_id), Vec::from_iter(self.steps.iter().filter_map(change)));
+        let mut facts = state.facts(client_id);
+        let changes = Vec::from_iter(self.steps.iter().filter_map(change));
         forecast::gather(admin, &changes, &mut facts).await;
         self.judge(&facts)
     }

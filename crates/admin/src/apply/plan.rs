@@ -99,7 +99,8 @@ fn create(name: &str, topic: &Topic, desired: &Desired) -> Step {
 
 /// `replicas` has the number of each partition's replicas.
 fn reshape(name: &str, topic: &Topic, replicas: &[usize]) -> Vec<Step> {
-    let (mut steps, place) = (vec![], Some(&topic.place));
+    let mut steps = vec![];
+    let place = Some(&topic.place);
     if let Some(to) = topic.replication_factor.map(|factor| usize::from(factor.unsigned_abs())) {
         let change = |from: &usize| Change::Replicas { topic: name.to_owned(), from: *from, to };
         if let Some(from) = replicas.iter().max().filter(|most| **most > to) {

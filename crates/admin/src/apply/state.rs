@@ -393,7 +393,8 @@ fn in_order_of_use(histories: Vec<Vec<Registered>>) -> Vec<Registered> {
     let mut unlisted = BTreeSet::from_iter(waiting.iter().map(|found| (found.subject.clone(), found.version)));
     let mut ordered = vec![];
     loop {
-        let (before, mut later) = (waiting.len(), Vec::<Registered>::new());
+        let before = waiting.len();
+        let mut later = Vec::<Registered>::new();
         for found in waiting {
             let mut references = found.definition.references.iter();
             if later.last().is_some_and(|earlier| earlier.subject == found.subject)

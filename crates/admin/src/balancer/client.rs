@@ -83,7 +83,8 @@ impl Client {
 
     /// Returns the topics that are unpinned, and those that were refused.
     pub async fn unpin(&mut self, topics: Vec<String>) -> Result<(Vec<String>, Failures), Failure> {
-        let (mut unpinned, mut failures) = (vec![], Failures::to("unpin"));
+        let mut unpinned = vec![];
+        let mut failures = Failures::to("unpin");
         for topic in topics {
             match self.ask(&Request::Unpin { topics: vec![topic.clone()] }).await {
                 Ok(_) => unpinned.push(topic),

@@ -69,7 +69,8 @@ impl Task {
         let own = preview.moves.into_iter().filter(|planned| goal.includes(planned));
         let mut moves = Vec::from_iter(own.map(|it| Move { partition: partition_of(&it), from: it.from, to: it.to }));
         moves.sort_by(|one, other| one.partition.cmp(&other.partition));
-        let (tracker, stall) = (Tracker::new(goal.clone(), &moves, &assignment), Stall::new(limits));
+        let tracker = Tracker::new(goal.clone(), &moves, &assignment);
+        let stall = Stall::new(limits);
         Ok(Some(Self { moves, goal, at_a_time: limits.at_a_time, before, tracker, stall, is_open: false }))
     }
 
@@ -109,7 +110,8 @@ impl Task {
         let Goal::Drain(leaving) = &self.goal else { return vec![Request::StopRebalance] };
         let is_draining = |id: &i32| status.broker(*id).is_some_and(|broker| broker.condition == DRAINING);
         let before = leaving.iter().filter(|id| is_draining(id)).filter_map(|id| self.before.broker(*id));
-        let (mut maintained, mut active) = (vec![], vec![]);
+        let mut maintained = vec![];
+        let mut active = vec![];
         for broker in before.filter(|broker| broker.condition != DRAINING || broker.replicas > 0) {
             if broker.condition == MAINTENANCE { &mut maintained } else { &mut active }.push(broker.id);
         }

@@ -44,7 +44,8 @@ pub(super) enum Pace {
 impl Tracker {
     pub fn new(goal: Goal, previewed: &[Move], assignment: &Assignment) -> Self {
         let pending = previewed.iter().map(|planned| (planned.partition.clone(), planned.from.clone())).collect();
-        let (topic_ids, left) = (assignment.topic_ids.clone(), previewed.len() as u64);
+        let topic_ids = assignment.topic_ids.clone();
+        let left = previewed.len() as u64;
         Self { goal, pending, started: BTreeMap::new(), topic_ids, left }
     }
 
@@ -52,7 +53,8 @@ impl Tracker {
     pub fn observe(&mut self, status: &Status, assignment: &Assignment) -> Round {
         let deleted = self.forget_deleted(assignment);
         let mut blocked = BTreeMap::<String, Vec<Partition>>::new();
-        let (mut is_advancing, mut running) = (false, BTreeSet::new());
+        let mut is_advancing = false;
+        let mut running = BTreeSet::new();
         for current in &status.running {
             let partition = partition_of(current);
             if !self.goal.includes(current) || deleted.contains(&partition) {

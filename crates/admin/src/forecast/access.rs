@@ -38,7 +38,8 @@ pub fn of_acls(changes: &[Change], facts: &Facts) -> Vec<Effect> {
 
     let mut denied = BTreeMap::<(&str, &str), (Resource<'_>, Vec<&Client>)>::new();
     for client in facts.applications() {
-        let (principal, address) = (principal(client), client.address.parse().ok());
+        let principal = principal(client);
+        let address = client.address.parse().ok();
         let member = (client.client_id.clone(), client.address.clone());
         let groups = facts.members.iter().filter(|(_, members)| members.contains(&member));
         let mut uses = Vec::from_iter(groups.map(|(name, _)| ("use group", Operation::Read, Resource::group(name))));
@@ -66,7 +67,8 @@ fn of_transactional_ids(
 ) -> Vec<Effect> {
     let mut by_lost_ids = BTreeMap::<Vec<&str>, Vec<&Client>>::new();
     for client in facts.applications().filter(|client| !client.writes.is_empty()) {
-        let (principal, address) = (principal(client), client.address.parse().ok());
+        let principal = principal(client);
+        let address = client.address.parse().ok();
         let needed = [Operation::Write, Operation::Describe];
         let ids = facts.transactional_ids.iter().map(String::as_str);
         let lost = Vec::from_iter(ids.filter(|id| loses(&principal, address, &needed, Resource::transactional_id(id))));

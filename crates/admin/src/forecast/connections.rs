@@ -46,7 +46,8 @@ pub fn effects(changes: &[Change], facts: &Facts, after: &Configs) -> Vec<Effect
             by_address.entry(address).or_default().push(client);
         }
     }
-    let (mut refused, mut closed) = (vec![], BTreeSet::new());
+    let mut refused = vec![];
+    let mut closed = BTreeSet::new();
     for (address, clients) in by_address {
         let ids = refusing(address, per_broker(clients.iter().map(|client| client.connections).sum()));
         if !ids.is_empty() {

@@ -174,7 +174,8 @@ impl Round<'_> {
         if names.is_empty() && !wants_all {
             return Ok(BTreeMap::new());
         }
-        let (mut admin, names) = (self.admin.fork(), Vec::from_iter(names));
+        let mut admin = self.admin.fork();
+        let names = Vec::from_iter(names);
         let wanted = if wants_all { None } else { Some(&names[..]) };
         let mut request = metadata_request(wanted, false);
         request.include_topic_authorized_operations = true;
@@ -182,7 +183,8 @@ impl Round<'_> {
         let mut topics = BTreeMap::new();
         for topic in listed.iter().filter(|topic| topic.error_code == 0) {
             let logs = topic.partitions.iter().map(|it| {
-                let (replicas, in_sync_replicas) = (it.replica_nodes.len(), it.isr_nodes.len());
+                let replicas = it.replica_nodes.len();
+                let in_sync_replicas = it.isr_nodes.len();
                 (it.partition_index, Log { leader: it.leader_id, replicas, in_sync_replicas, ..Log::default() })
             });
             let rights = Rights(topic.topic_authorized_operations);

@@ -89,7 +89,8 @@ impl Records {
 
 impl fmt::Display for Records {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (count, qualifier) = (self.count, self.qualifier);
+        let count = self.count;
+        let qualifier = self.qualifier;
         let is_whole = self.total == Some(count);
         match self.total {
             _ if count == 0 => return formatter.write_str("an unknown number of records"),
@@ -144,7 +145,8 @@ pub fn of_groups(changes: &[Change], facts: &Facts) -> Vec<Effect> {
 /// Sums a count for each partition. `None` if all are zero.
 fn in_partitions(counts: impl Iterator<Item = i64>, noun: &str) -> Option<String> {
     let counts = Vec::from_iter(counts.filter(|count| *count > 0));
-    let (records, partitions) = (counted(counts.iter().sum(), noun), counted(counts.len() as i64, "partition"));
+    let records = counted(counts.iter().sum(), noun);
+    let partitions = counted(counts.len() as i64, "partition");
     (!counts.is_empty()).then(|| format!("{records} in {partitions}"))
 }
 

@@ -43,7 +43,8 @@ pub struct AgeLimit {
 }
 
 pub fn tightened<'a>(changes: &[Change], facts: &'a Facts, after: &Configs) -> Vec<Tightened<'a>> {
-    let (mut of_brokers, mut of_topics) = (vec![], BTreeMap::<&str, Vec<usize>>::new());
+    let mut of_brokers = vec![];
+    let mut of_topics = BTreeMap::<&str, Vec<usize>>::new();
     for index in causes(changes, |change| touches(change, &TOPIC_KEYS)) {
         match &changes[index] {
             Change::Configs { kind: ConfigResourceType::Topic, name, .. } => {

@@ -76,7 +76,8 @@ fn deletion(name: &str, facts: &Facts) -> Vec<String> {
 
 fn moved_keys(name: &str, count: i32, facts: &Facts, after: &Configs) -> Option<String> {
     let topic = facts.topics.get(name)?;
-    let (old, new) = (topic.logs.len() as i64, i64::from(count));
+    let old = topic.logs.len() as i64;
+    let new = i64::from(count);
     let is_compacted = after.topics.get(name).is_some_and(|levels| levels.policies().contains("compact"));
     if new <= old || (topic.has_keys == Some(false) && !is_compacted) {
         return None;
@@ -161,7 +162,8 @@ impl Judged<'_> {
 
     fn by_compaction(&self) -> Option<String> {
         let is_new = self.any(|rule| rule.starts_compaction.then_some(())).is_some();
-        let (name, lag_ms) = (self.name, self.any(|rule| rule.compaction_lag_ms));
+        let name = self.name;
+        let lag_ms = self.any(|rule| rule.compaction_lag_ms);
         if !is_new && lag_ms.is_none() {
             return None;
         }

@@ -118,7 +118,8 @@ fn restoring(
     options: &[String],
     old: impl Iterator<Item = (String, Option<String>)>,
 ) -> Vec<Command> {
-    let (mut set, mut unset) = (vec![], vec![]);
+    let mut set = vec![];
+    let mut unset = vec![];
     for (key, value) in old {
         match value {
             Some(value) => set.push(format!("{key}={value}")),

@@ -41,7 +41,8 @@ impl Group {
             host: member.map(|member| member.host.clone()),
             client_id: member.map(|member| member.client_id.clone()),
         };
-        let (mut rows, mut unassigned) = (vec![], self.partitions(progress));
+        let mut rows = vec![];
+        let mut unassigned = self.partitions(progress);
         let mut members = if self.kind == Kind::Share { vec![] } else { Vec::from_iter(&self.members) };
         members.sort_by_key(|member| Reverse(member.partitions.len()));
         for member in members {

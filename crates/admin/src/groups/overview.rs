@@ -53,10 +53,12 @@ async fn measure(
     let deadline = Instant::now() + limit;
     let brokers = admin.describe_cluster(false).await?.brokers;
     let listings = Vec::from_iter(brokers.iter().map(|broker| {
-        let (id, admin) = (broker.broker_id, admin.fork());
+        let id = broker.broker_id;
+        let admin = admin.fork();
         async move { (id, within(limit / 2, coordinated_by(admin, id, topic)).await) }
     }));
-    let (mut groups, mut gaps) = (Vec::new(), Vec::new());
+    let mut groups = Vec::new();
+    let mut gaps = Vec::new();
     for (id, listed) in join_all(listings).await {
         match listed {
             Ok((found, None)) => groups.extend(found),
@@ -84,7 +86,8 @@ async fn measure(
 
 /// Each queue's number of members and its offsets. Leaves out what fails, so that the caller can ask again for the cause.
 pub async fn queues(admin: &mut Admin) -> Result<BTreeMap<String, (usize, ShareOffsets)>, AdminError> {
-    let (brokers, limit) = (admin.describe_cluster(false).await?.brokers, admin.time_left() / 2);
+    let brokers = admin.describe_cluster(false).await?.brokers;
+    let limit = admin.time_left() / 2;
     let listings = Vec::from_iter(brokers.iter().map(|it| within(limit, queues_of(admin.fork(), it.broker_id))));
     Ok(join_all(listings).await.into_iter().flatten().flatten().collect())
 }
@@ -119,7 +122,8 @@ pub(crate) async fn coordinated_by(
     let others = progress::of_groups(&mut admin, id, &others).await?.into_iter();
     let all = (queues.map(|(name, offsets)| (name, offsets.map(Progress::Share))))
         .chain(others.map(|(name, offsets)| (name, offsets.map(Progress::Committed))));
-    let (mut groups, mut error) = (Vec::new(), None);
+    let mut groups = Vec::new();
+    let mut error = None;
     for (name, progress) in all {
         let Ok(mut progress) = progress.map_err(|cause| error = Some(cause)) else { continue };
         if let Some(topic) = topic {

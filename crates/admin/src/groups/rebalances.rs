@@ -32,8 +32,8 @@ pub struct Explanation {
 
 /// Leaves out what the cluster does not tell.
 pub async fn explain(admin: &mut Admin, group: &str) -> Explanation {
-    let (latest, losses) =
-        (read(admin.fork(), group, None, SHOWN_EVENTS), read(admin.fork(), group, Some(LOSS_KIND), SHOWN_LOSSES));
+    let latest = read(admin.fork(), group, None, SHOWN_EVENTS);
+    let losses = read(admin.fork(), group, Some(LOSS_KIND), SHOWN_LOSSES);
     let present = timeout(LOCAL_TIMEOUT, async {
         let coordinator = admin.coordinator(group).await?.id;
         troubles(admin, coordinator, Some(group), 0).await

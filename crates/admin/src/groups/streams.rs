@@ -73,7 +73,8 @@ pub fn source_topics(group: &DescribedGroup) -> BTreeSet<String> {
 /// The changelog and repartition topics that belong to the application. A table may use its source topic, or any other
 /// topic, as its changelog, so only those count that Kafka Streams has named after the group.
 pub fn internal_topics(group: &DescribedGroup) -> BTreeSet<String> {
-    let (sources, prefix) = (source_topics(group), format!("{}-", group.group_id));
+    let sources = source_topics(group);
+    let prefix = format!("{}-", group.group_id);
     let topics =
         subtopologies(group).flat_map(|it| it.repartition_source_topics.iter().chain(&it.state_changelog_topics));
     topics

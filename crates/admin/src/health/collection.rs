@@ -204,7 +204,8 @@ async fn brokers(admin: &mut Admin, facts: &mut Facts) -> String {
     };
     for broker in cluster.brokers {
         let address = format!("{}:{}", broker.host, broker.port);
-        let (rack, is_fenced) = (broker.rack.map(|rack| rack.to_string()), broker.is_fenced);
+        let rack = broker.rack.map(|rack| rack.to_string());
+        let is_fenced = broker.is_fenced;
         facts.brokers.insert(broker.broker_id, Broker { address, rack, is_fenced, ..Broker::default() });
     }
     cluster.cluster_id.to_string()
@@ -247,7 +248,8 @@ async fn balancer(admin: Admin, is_quorum_checked: bool) -> Result<Option<balanc
     if !is_quorum_checked {
         return Ok(None);
     }
-    let (limit, mut client) = (admin.time_left() / 2, balancer::Client::new(admin));
+    let limit = admin.time_left() / 2;
+    let mut client = balancer::Client::new(admin);
     let status = tokio::time::timeout(limit, client.ask(&balancer::messages::Request::Describe)).await;
     match status.map_err(|_| Cause::TimedOut)? {
         Err(failure) if failure == BALANCER.unsupported() => Ok(None),

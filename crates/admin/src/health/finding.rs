@@ -34,7 +34,8 @@ pub enum Severity {
 
 impl Finding {
     pub fn new(severity: Severity, check: Check, problem: impl Into<String>, fix: impl Into<String>) -> Self {
-        let (problem, fix) = (problem.into(), fix.into());
+        let problem = problem.into();
+        let fix = fix.into();
         Self { severity, check, problem, fix, command: None, earlier_commands: vec![], remedy: None }
     }
 

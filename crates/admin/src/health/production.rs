@@ -116,7 +116,10 @@ fn node_ids(facts: &Facts) -> BTreeSet<i32> {
 
 /// What these nodes have reported, and the items for those that have not.
 fn setups(facts: &Facts, ids: impl IntoIterator<Item = i32>) -> (BTreeMap<i32, &Setup>, Vec<Item>) {
-    let (reports, mut known, mut older, mut silent) = (nodes(facts), BTreeMap::new(), vec![], vec![]);
+    let reports = nodes(facts);
+    let mut known = BTreeMap::new();
+    let mut older = vec![];
+    let mut silent = vec![];
     let has_gaps = facts.gaps.iter().any(|gap| gap.check == Check::Nodes);
     for id in ids {
         match reports.get(&id).copied().map(|node| node.report.setup.as_ref()) {

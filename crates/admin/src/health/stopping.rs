@@ -71,7 +71,8 @@ impl StopImpact {
 
 /// The nodes in these racks. A running node whose rack is unknown may be among them, so it becomes a gap.
 pub(super) fn nodes_in_racks(facts: &mut Facts, racks: &[String]) -> Result<BTreeSet<i32>, StopError> {
-    let (known, mut nodes) = (facts.racks(), BTreeSet::new());
+    let known = facts.racks();
+    let mut nodes = BTreeSet::new();
     let voters = if let Quorum::Available(voters) = &facts.quorum { voters.as_slice() } else { &[] };
     let voters = voters.iter().filter(|voter| !voter.is_down).map(|voter| voter.id);
     let running = facts.brokers.keys().copied().filter(|id| !facts.is_down(*id)).chain(voters);
@@ -195,7 +196,10 @@ mod tests {
     }
 
     fn add(facts: &mut Facts, topic: &str, min_insync_replicas: usize, [replicas, isr, adding]: [&[i32]; 3]) {
-        let (leader, replicas, isr, adding) = (isr.first().copied(), replicas.into(), isr.into(), adding.into());
+        let leader = isr.first().copied();
+        let replicas = replicas.into();
+        let isr = isr.into();
+        let adding = adding.into();
         let state = PartitionState { leader, replicas, isr, adding, ..PartitionState::default() };
         facts.partitions.insert((topic.to_owned(), 0), state);
         facts.topics.insert(topic.to_owned(), TopicConfig { min_insync_replicas, ..TopicConfig::default() });

@@ -88,13 +88,16 @@ impl MirrorAdmin {
         max_stall: Duration,
         on_progress: &mut (impl FnMut(usize) + ?Sized),
     ) -> Result<BTreeMap<(String, i32), Verification>, Failure> {
-        let (pattern, run, status) = (TopicPattern::new(pattern)?, random::u64().cast_signed(), self.status().await?);
+        let pattern = TopicPattern::new(pattern)?;
+        let run = random::u64().cast_signed();
+        let status = self.status().await?;
         if let Some(unmatched) = pattern.unmatched(status.topics.keys()) {
             return Err(Failure::new(format!("no topic that mirror {} still copies matches {unmatched}", self.name)));
         }
         let mut left: BTreeSet<_> = status.partitions.iter().map(|partition| partition.key()).collect();
         left.retain(|(topic, _)| pattern.matches(topic));
-        let (mut results, mut stall) = (BTreeMap::new(), Stall::new(max_stall));
+        let mut results = BTreeMap::new();
+        let mut stall = Stall::new(max_stall);
         on_progress(left.len());
         while !left.is_empty() {
             // A new leader does not know of the request.

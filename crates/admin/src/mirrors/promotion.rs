@@ -131,7 +131,8 @@ impl Plan {
             }
             _ => (Phase::Aborting, self.abort_transactions(admin).await?),
         };
-        let (mut topics, finishes_mirror) = (BTreeMap::<_, Vec<_>>::new(), self.options.topics.is_none());
+        let mut topics = BTreeMap::<_, Vec<_>>::new();
+        let finishes_mirror = self.options.topics.is_none();
         for partition in &promoted.partitions {
             topics.entry(partition.topic.clone()).or_default().push(partition.high_watermark);
         }

@@ -50,7 +50,8 @@ pub async fn create(admin: &mut MirrorAdmin, settings: Settings, notices: &mut d
 pub async fn update(admin: &mut MirrorAdmin, settings: Settings, notices: &mut dyn Notices) -> anyhow::Result<()> {
     admin.update(settings).await?;
     let status = admin.status().await?;
-    let (included, excluded) = (TopicPattern::new(&status.pattern)?, TopicPattern::new(&status.exclude)?);
+    let included = TopicPattern::new(&status.pattern)?;
+    let excluded = TopicPattern::new(&status.exclude)?;
     let left_out = status.topics.keys().filter(|topic| !included.matches(topic) || excluded.matches(topic));
     warn(left_out.map(|topic| format!("topic {topic} is still copied until you delete or promote it here")), notices);
     Ok(())
@@ -63,7 +64,8 @@ pub async fn caught_up(
     limit: Duration,
     mut on_lag: impl FnMut(u64) -> anyhow::Result<()>,
 ) -> anyhow::Result<MirrorStatus> {
-    let (mut least_lag, mut progress_at) = (i64::MAX, Instant::now());
+    let mut least_lag = i64::MAX;
+    let mut progress_at = Instant::now();
     let mut close_since = None;
     loop {
         // A leader learns of a write that precedes this call only with its next fetch.

@@ -65,7 +65,8 @@ pub struct Execution<O> {
 
 impl<O: Operation> Execution<O> {
     pub fn new(operation: O, plan: Vec<Move>, assignment: &Assignment, limits: Limits) -> Self {
-        let (tracker, stall) = (Tracker::new(plan, assignment), Stall::new(limits));
+        let tracker = Tracker::new(plan, assignment);
+        let stall = Stall::new(limits);
         Self { at_a_time: limits.at_a_time, operation, tracker, stall }
     }
 

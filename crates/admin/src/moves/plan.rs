@@ -49,7 +49,8 @@ pub struct Plan {
 impl Sizes {
     pub async fn read(admin: &mut Admin, assignment: &Assignment) -> Self {
         let live = assignment.brokers.iter().filter(|broker| !broker.is_fenced).map(|broker| {
-            let (id, mut admin) = (broker.broker_id, admin.fork());
+            let id = broker.broker_id;
+            let mut admin = admin.fork();
             async move { Some((id, timeout(MAX_WAIT, admin.describe_log_dirs(id)).await.ok()?.ok()?)) }
         });
         let mut sizes = Self::default();
@@ -114,9 +115,11 @@ fn plan(
         disks: vec![sizes.disks.get(id).copied().unwrap_or(Disk::UNLIMITED)],
     };
     let mut cluster = Cluster { brokers: ids.iter().map(broker).collect(), ..Cluster::default() };
-    let (mut topics, unmeasured) = (BTreeMap::new(), BTreeMap::new());
+    let mut topics = BTreeMap::new();
+    let unmeasured = BTreeMap::new();
     for (partition, hosted) in &assignment.hosted {
-        let (destination, copies) = (hosted.destination(), sizes.copies.get(partition).unwrap_or(&unmeasured));
+        let destination = hosted.destination();
+        let copies = sizes.copies.get(partition).unwrap_or(&unmeasured);
         let bytes = copies.values().map(|(bytes, _)| *bytes).max().unwrap_or(0);
         let replicas = destination.iter().map(|id| {
             let broker = ids.binary_search(id).expect("every host is listed");
@@ -127,7 +130,9 @@ fn plan(
             }
             Replica::new(broker, is_on_disk.then_some(0))
         });
-        let (replicas, mobility, next) = (replicas.collect(), mobility(partition, &destination), topics.len());
+        let replicas = replicas.collect();
+        let mobility = mobility(partition, &destination);
+        let next = topics.len();
         let topic = *topics.entry(&partition.0).or_insert(next);
         cluster.partitions.push(planner::Partition {
             topic,
@@ -190,14 +195,16 @@ mod tests {
 
     /// Drains broker 1, whose one partition has 10 GiB. `free` has the free GiB of 100 on brokers 2, 3 and so on.
     fn check(replicas: &[i32], removing: &[i32], free: &[i64], expected: Expect) {
-        let (mut assignment, mut sizes) = (Assignment::default(), Sizes::default());
+        let mut assignment = Assignment::default();
+        let mut sizes = Sizes::default();
         let hosted = Hosted { replicas: replicas.to_vec(), removing: removing.to_vec() };
         assignment.hosted.insert(("t".to_owned(), 0), hosted);
         let replica = make!(DescribeLogDirsPartition { partition_size: 10 << 30 });
         let mut topics = vec![make!(DescribeLogDirsTopic { name: "t".into(), partitions: vec![replica] })];
         for (broker_id, free) in (1..).zip([50].iter().chain(free)) {
             assignment.brokers.push(make!(DescribeClusterBroker { broker_id }));
-            let (topics, usable_bytes) = (std::mem::take(&mut topics), free << 30);
+            let topics = std::mem::take(&mut topics);
+            let usable_bytes = free << 30;
             sizes.add(broker_id, &[make!(DescribeLogDirsResult { total_bytes: 100 << 30, usable_bytes, topics })]);
         }
         let plan = drain(&assignment, &sizes, &[1].into());

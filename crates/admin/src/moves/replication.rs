@@ -140,7 +140,8 @@ mod tests {
         let broker =
             |(broker_id, rack): (i32, &str)| make!(DescribeClusterBroker { broker_id, rack: Some(rack.into()) });
         let brokers = (1..).zip(["a", "a", "b", "b"]).map(broker).collect();
-        let (mut assignment, mut in_sync) = (Assignment { brokers, ..Assignment::default() }, vec![]);
+        let mut assignment = Assignment { brokers, ..Assignment::default() };
+        let mut in_sync = vec![];
         for (index, replicas) in (0..).zip(partitions) {
             assignment.hosted.insert(("t".to_owned(), index), Hosted { replicas: replicas.to_vec(), removing: vec![] });
             in_sync

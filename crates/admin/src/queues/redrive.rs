@@ -197,7 +197,8 @@ impl Redrive<'_> {
             );
             let mut unsent = Unsent::new(position, positions.gaps(index))?;
             if unsent.next(0) < log.start {
-                let (first, last) = (unsent.next(0), log.start - 1);
+                let first = unsent.next(0);
+                let last = log.start - 1;
                 notices.notice(format!("warning: offsets {first} to {last} of {topic}-{index} were deleted"))?;
                 unsent.remove(0..log.start);
             }
@@ -212,8 +213,9 @@ impl Redrive<'_> {
             };
             let before_position = before_position.and_then(|(mut records, _)| records.pop());
             let offsets = log.start.max(wanted.start - DUPLICATE_WINDOW)..wanted.end;
-            let (mut reader, mut duplicates, mut start) =
-                (Reader::new(self.clients, topic, index, offsets)?, Duplicates::default(), wanted.start);
+            let mut reader = Reader::new(self.clients, topic, index, offsets)?;
+            let mut duplicates = Duplicates::default();
+            let mut start = wanted.start;
             let mut origins = positions.origins(index, position);
             while let Some((records, next)) = reader.next().await? {
                 for (records, end) in self.transactions(&records, next) {
@@ -240,7 +242,8 @@ impl Redrive<'_> {
     /// Splits a read that ends at `next`, as the rate requires. Each part has the offset after it.
     fn transactions<'r>(&self, records: &'r [ConsumerRecord], next: i64) -> Vec<(&'r [ConsumerRecord], i64)> {
         let size = self.request.rate.map_or(usize::MAX, |rate| rate.get().div_ceil(TRANSACTIONS_PER_SECOND) as usize);
-        let (mut parts, mut rest) = (Vec::new(), records);
+        let mut parts = Vec::new();
+        let mut rest = records;
         while rest.len() > size {
             parts.push((&rest[..size], rest[size].offset.0));
             rest = &rest[size..];

@@ -63,7 +63,8 @@ impl Settings {
         queue: &str,
         notices: &mut dyn Notices,
     ) -> anyhow::Result<()> {
-        let (changes, has_topic) = (self.changes(), self.dead_letter_topic.is_some());
+        let changes = self.changes();
+        let has_topic = self.dead_letter_topic.is_some();
         let mut inherited = entries(admin, ConfigResourceType::Group, queue).await?;
         inherited.retain(|entry| {
             let name = entry.name.as_str();

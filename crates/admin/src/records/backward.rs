@@ -182,7 +182,8 @@ impl Scan for Backward {
     fn take(&mut self, records: &[ConsumerRecord], decodings: &Decodings) {
         let remaining_records = self.remaining_records();
         for record in records {
-            let (offset, timestamp) = (record.offset.value(), record.timestamp.value());
+            let offset = record.offset.value();
+            let timestamp = record.timestamp.value();
             let Some(window) = self.windows.get_mut(&record.partition) else { continue };
             if (window.position..window.end).contains(&offset) {
                 window.scanned += 1;

@@ -87,7 +87,8 @@ impl Decoder {
         };
         let registry = registry.for_subject(&part.subject(&record.topic));
         let failed_ids = &mut self.failed_ids[usize::from(part == Part::Value)];
-        let (is_limited, is_at_limit) = (part == Part::Key || self.limits_values, failed_ids.len() >= MAX_FAILED_IDS);
+        let is_limited = part == Part::Key || self.limits_values;
+        let is_at_limit = failed_ids.len() >= MAX_FAILED_IDS;
         let is_new = registry.cached(id).is_none();
         if is_new && !is_needed {
             if let Some((_, cause)) = self.outage.as_ref().filter(|(end, _)| Instant::now() < *end) {

@@ -41,7 +41,8 @@ impl Feeder {
 
     /// Decodes the first records, and returns how many.
     async fn step(&mut self, records: &[ConsumerRecord]) -> (usize, Decodings) {
-        let (mut decodings, mut bytes) = (Decodings::default(), 0);
+        let mut decodings = Decodings::default();
+        let mut bytes = 0;
         for (index, record) in records.iter().enumerate() {
             if bytes > MAX_STEP_BYTES {
                 return (index, decodings);

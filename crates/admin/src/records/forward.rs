@@ -90,7 +90,8 @@ impl Scan for Forward {
 
     fn report(&mut self) -> (Vec<Value>, Progress) {
         let records = std::mem::take(&mut self.found).into_values().collect();
-        let (unread, filter_warnings) = (self.unread.clone(), self.selection.filter_warnings());
+        let unread = self.unread.clone();
+        let filter_warnings = self.selection.filter_warnings();
         (
             records,
             Progress { scanned: self.scanned, matched: self.matched, is_full: self.is_full(), unread, filter_warnings },

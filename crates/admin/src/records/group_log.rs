@@ -65,7 +65,8 @@ impl Entry {
     pub fn in_kafka_format(&self, record: &ConsumerRecord) -> String {
         let [kind, version] = [record.key.as_deref(), record.value.as_deref()].map(leading_number);
         let value = self.value.as_ref().map(|data| format!(r#"{{"version":{version},"data":{data}}}"#));
-        let (key, value) = (object(&self.key), value.as_deref().unwrap_or("null"));
+        let key = object(&self.key);
+        let value = value.as_deref().unwrap_or("null");
         format!(r#"{{"key":{{"type":{kind},"data":{key}}},"value":{value}}}"#)
     }
 }

@@ -51,7 +51,9 @@ impl Saved {
         are_deleted: bool,
     ) -> anyhow::Result<Self> {
         let mut saved = Self { topics: points.values().flatten().cloned().collect(), ..Self::default() };
-        let (mut next, mut searched, mut seen) = (points.keys().next_back().copied(), 0, BTreeSet::new());
+        let mut next = points.keys().next_back().copied();
+        let mut searched = 0;
+        let mut seen = BTreeSet::new();
         while let Some(time) = next {
             let SavedSchemas { subjects, earlier, .. } =
                 admin.saved_schemas(source, time, BTreeSet::new(), are_deleted).await?;
@@ -64,8 +66,8 @@ impl Saved {
             }
             // A subject that is named after a record may serve any topic.
             let is_wanted = |it: &String| is_of(it, &saved.topics) || vltava_types::topic_of_subject(it).is_none();
-            let (mut wanted, mut requested) =
-                (BTreeSet::from_iter(subjects.into_iter().filter(is_wanted)), BTreeSet::new());
+            let mut wanted = BTreeSet::from_iter(subjects.into_iter().filter(is_wanted));
+            let mut requested = BTreeSet::new();
             while !wanted.is_empty() {
                 requested.extend(wanted.clone());
                 saved.add(admin.saved_schemas(source, time, wanted, false).await?, &mut snapshot)?;
@@ -83,7 +85,8 @@ impl Saved {
     }
 
     pub async fn restore(&self, registry: Option<&Client>, is_dry_run: bool) -> anyhow::Result<Outcome> {
-        let (mut present, mut outcome) = (Present::new(), Outcome { unread: self.unread, ..Outcome::default() });
+        let mut present = Present::new();
+        let mut outcome = Outcome { unread: self.unread, ..Outcome::default() };
         let subjects = BTreeSet::from_iter(self.snapshots.iter().flat_map(|it| it.versions.keys()).map(|it| &it.0));
         let Some(registry) = registry else {
             outcome.unchecked = subjects.into_iter().filter(|it| is_of(it, &self.topics)).cloned().collect();
@@ -206,7 +209,8 @@ impl Saved {
 
 /// Those that the registry is known to lack. Its list also leaves out the subjects that the user may not see.
 async fn deleted_among(registry: &Client, subjects: impl Iterator<Item = &String>) -> BTreeSet<String> {
-    let (mut subjects, mut deleted) = (BTreeSet::from_iter(subjects), BTreeSet::new());
+    let mut subjects = BTreeSet::from_iter(subjects);
+    let mut deleted = BTreeSet::new();
     if subjects.is_empty() {
         return deleted;
     }

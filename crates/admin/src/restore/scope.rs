@@ -238,7 +238,8 @@ async fn find_deleted(
     generation: Option<u64>,
     pattern: &TopicPattern,
 ) -> anyhow::Result<Found> {
-    let (mut sources, backups) = (admin.deleted_sources(generation).await?, admin.backups().await?.unwrap_or_default());
+    let mut sources = admin.deleted_sources(generation).await?;
+    let backups = admin.backups().await?.unwrap_or_default();
     let with_backup = Vec::from_iter(backups.sources.iter().map(|source| source.directory.clone()));
     add_sources(&mut sources, backups.sources);
     let mut deleted = BTreeMap::new();

@@ -31,9 +31,11 @@ pub async fn read(
     retentions: &BTreeMap<String, Retention>,
 ) -> Result<Logs, AdminError> {
     let at = |place: i64| Offsets::from_iter(leaders.keys().map(|partition| (partition.clone(), place)));
-    let (starts, ends) = (offsets(admin, at(EARLIEST)).await?, offsets(admin, at(LATEST)).await?);
+    let starts = offsets(admin, at(EARLIEST)).await?;
+    let ends = offsets(admin, at(LATEST)).await?;
     let logs = starts.into_iter().filter_map(|(partition, start)| {
-        let (end, retention) = (*ends.get(&partition)?, retentions.get(&partition.0).copied());
+        let end = *ends.get(&partition)?;
+        let retention = retentions.get(&partition.0).copied();
         Some((partition, Log { start, end, retention, ..Log::default() }))
     });
     let mut logs = Logs::from_iter(logs);

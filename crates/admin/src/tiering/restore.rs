@@ -52,7 +52,8 @@ impl RestoreAdmin {
         topic: &str,
         options: Options,
     ) -> Result<Plan, Failure> {
-        let (from, topic) = (source.directory.clone(), topic.to_owned());
+        let from = source.directory.clone();
+        let topic = topic.to_owned();
         self.plan(Request::RestoreBackupTopic { from, time: point.time, topic, options }).await
     }
 
@@ -64,7 +65,9 @@ impl RestoreAdmin {
         is_newest: bool,
         options: Options,
     ) -> Result<Plan, Failure> {
-        let (from, topic, target) = (source.directory.clone(), topic.to_owned(), target.to_owned());
+        let from = source.directory.clone();
+        let topic = topic.to_owned();
+        let target = target.to_owned();
         self.plan(Request::RestoreAs { from, time: point.time, topic, target, is_newest, options })
             .await
             .map_err(if_older)
@@ -112,7 +115,8 @@ impl RestoreAdmin {
 
     /// `topic` must be one of the source's.
     pub async fn begin(&mut self, source: &Source, topic: &str, options: Options) -> Result<Plan, Failure> {
-        let (from, generation) = (source.directory.clone(), source.topics[topic]);
+        let from = source.directory.clone();
+        let generation = source.topics[topic];
         self.plan(Request::RestoreTopic { from, topic: topic.to_owned(), generation, options }).await
     }
 
@@ -146,7 +150,8 @@ impl RestoreAdmin {
         is_dry_run: bool,
     ) -> Result<GroupsReport, Failure> {
         let generations = topics.iter().filter_map(|topic| source.topics.get(topic).copied()).collect();
-        let (from, metadata_offset) = (source.directory.clone(), self.metadata_offset);
+        let from = source.directory.clone();
+        let metadata_offset = self.metadata_offset;
         self.restore_groups(Request::RestoreGroups { from, generations, metadata_offset, is_dry_run }).await
     }
 
@@ -161,7 +166,9 @@ impl RestoreAdmin {
         if topics.len() == point.topics.len() && point.is_whole {
             topics.clear();
         }
-        let (from, time, metadata_offset) = (source.directory.clone(), point.time, self.metadata_offset);
+        let from = source.directory.clone();
+        let time = point.time;
+        let metadata_offset = self.metadata_offset;
         self.restore_groups(Request::RestoreBackupGroups { from, time, topics, metadata_offset, is_dry_run }).await
     }
 

@@ -104,7 +104,8 @@ async fn ask_coordinator(
             return Err(ErrorCode::OperationNotAttempted);
         }
     }
-    let (coordinators, id) = (&context.broker.transactions, &transaction.transactional_id);
+    let coordinators = &context.broker.transactions;
+    let id = &transaction.transactional_id;
     let producer = ProducerIdAndEpoch::new(transaction.producer_id, transaction.producer_epoch);
     if transaction.verify_only {
         return coordinators.missing(id, producer, partitions).await;

@@ -34,7 +34,8 @@ pub async fn handle(
 
 async fn alter(context: &AccessContext<'_>, request: AlterShareGroupOffsetsRequest) -> Outcome<Vec<TopicResult>> {
     check_group(context, &request.group_id)?;
-    let (mut offsets, mut results) = (BTreeMap::new(), Vec::new());
+    let mut offsets = BTreeMap::new();
+    let mut results = Vec::new();
     for topic in request.topics {
         let found = readable_topic(context, &topic.topic_name);
         let partitions = topic.partitions.iter().map(|given| {
@@ -45,7 +46,8 @@ async fn alter(context: &AccessContext<'_>, request: AlterShareGroupOffsetsReque
             }));
             make!(PartitionResult { partition_index: given.partition_index, error_code, error_message })
         });
-        let (partitions, topic_id) = (partitions.collect(), found.unwrap_or(TopicId::ZERO).to_wire());
+        let partitions = partitions.collect();
+        let topic_id = found.unwrap_or(TopicId::ZERO).to_wire();
         results.push(make!(TopicResult { topic_name: topic.topic_name, topic_id, partitions }));
     }
     let stored = StoredOffsets::read(context, request.group_id.clone()).await;

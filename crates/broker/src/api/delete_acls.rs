@@ -52,7 +52,8 @@ fn changes(_: &RequestContext<'_>, request: &DeleteAclsRequest, response: &Delet
         }
         let deleted = result.matching_acls.iter().flat_map(|acl| {
             let DeleteAclsMatchingAcl { resource_type, resource_name, pattern_type, principal, host, .. } = acl;
-            let (operation, permission) = (acl.operation, acl.permission_type);
+            let operation = acl.operation;
+            let permission = acl.permission_type;
             AclBinding::from_codes(*resource_type, resource_name, *pattern_type, principal, host, operation, permission)
         });
         changes.extend(deleted.map(|acl| Change::new(ACLS_CHANGED, format!("delete ACL {acl}"), error_code)));

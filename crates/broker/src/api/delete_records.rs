@@ -29,7 +29,8 @@ pub const ACCESS: Access<DeleteRecordsRequest> = Access::per_resource(&[(Operati
 
 pub async fn handle(context: &AccessContext<'_>, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
     let deadline = Instant::now() + timeout(request.timeout_ms);
-    let (pending, starts) = (context.begin_change(), log_start_offsets(context, &request));
+    let pending = context.begin_change();
+    let starts = log_start_offsets(context, &request);
     let entries = request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|asked| (topic.name.as_str(), asked.partition_index, asked.offset))
     });
@@ -61,7 +62,8 @@ fn log_start_offsets<'a>(
 ) -> BTreeMap<(&'a str, i32), Offset> {
     let starts = request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().filter_map(move |asked| {
-            let (topic_id, partition) = (context.image.topic_id(&topic.name)?, PartitionIndex(asked.partition_index));
+            let topic_id = context.image.topic_id(&topic.name)?;
+            let partition = PartitionIndex(asked.partition_index);
             let replica = context.broker.replicas.partition(TopicPartition { topic_id, partition })?;
             Some(((topic.name.as_str(), asked.partition_index), replica.log_start_offset()))
         })

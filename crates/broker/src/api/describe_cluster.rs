@@ -51,7 +51,8 @@ pub async fn handle(context: &AccessContext<'_>, request: DescribeClusterRequest
 pub fn refuse(version: i16, wanted: i8, served: i8) -> DescribeClusterResponse {
     let name = |endpoint_type| if endpoint_type == BROKERS { "BROKER" } else { "CONTROLLER" };
     let (error, message) = if matches!(wanted, BROKERS | CONTROLLERS) {
-        let (served, wanted) = (name(served), name(wanted));
+        let served = name(served);
+        let wanted = name(wanted);
         let message =
             format!("The request was sent to an endpoint of type {served}, but we wanted an endpoint of type {wanted}");
         (ErrorCode::MismatchedEndpointType, message)

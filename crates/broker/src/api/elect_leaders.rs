@@ -102,7 +102,8 @@ async fn wait_for_planned_elections(
     elected: &mut [(TopicPartition, Result<(), ControllerError>)],
     deadline: Instant,
 ) {
-    let (mut images, deadline) = (context.broker.controller.images(), deadline.min(Instant::now() + MAX_ELECTION_WAIT));
+    let mut images = context.broker.controller.images();
+    let deadline = deadline.min(Instant::now() + MAX_ELECTION_WAIT);
     // Each with whether an image has shown its plan.
     let mut pending = Vec::from_iter(elected.iter_mut().filter(|(_, outcome)| outcome.is_ok()).map(|it| (it, false)));
     loop {

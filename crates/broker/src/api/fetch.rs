@@ -102,8 +102,10 @@ async fn handle(context: &AccessContext<'_>, request: FetchRequest, allowance: O
         Err(error) if context.version >= 7 => return make!(FetchResponse { error_code: error.code() }).into(),
         Err(error) => return refuse_partitions(request, error).into(),
     };
-    let (begun, max_wait) = (Instant::now(), Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)));
-    let (sessions, now) = (&context.broker.fetch_sessions, clock::now());
+    let begun = Instant::now();
+    let max_wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
+    let sessions = &context.broker.fetch_sessions;
+    let now = clock::now();
     let session = session_request(context, &limits, request);
     // Admission has charged only for the named partitions. It repeats the request if this fails, so the session's epoch
     // must not have advanced.
@@ -402,7 +404,8 @@ fn describe(
     if context.version >= 12
         && let Some(diverging) = result.diverging
     {
-        let (LeaderEpoch(epoch), end_offset) = (diverging.epoch, diverging.end_offset.value());
+        let LeaderEpoch(epoch) = diverging.epoch;
+        let end_offset = diverging.end_offset.value();
         data.diverging_epoch = make!(EpochEndOffset { epoch, end_offset });
     }
     data

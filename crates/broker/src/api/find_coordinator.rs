@@ -71,7 +71,8 @@ pub async fn handle(context: &AccessContext<'_>, request: FindCoordinatorRequest
             port: endpoint.port.into(),
         }),
         Err(error) => {
-            let (error_code, error_message) = (error.code(), Some(message(error).unwrap_or_default().into()));
+            let error_code = error.code();
+            let error_message = Some(message(error).unwrap_or_default().into());
             make!(Coordinator { key, error_code, error_message, node_id: BrokerId::NONE.value(), port: -1 })
         }
     });

@@ -30,7 +30,8 @@ pub(super) fn unless_replaced<T>(
     group_id: &str,
     outcome: Result<T, ErrorCode>,
 ) -> Result<T, ErrorCode> {
-    let (broker, image) = (context.broker, &context.image);
+    let broker = context.broker;
+    let image = &context.image;
     let is_confirmed = || {
         let index = broker.groups.partition_of(group_id);
         let log =

@@ -33,7 +33,8 @@ const DELETE: i8 = 1;
 
 pub const ACCESS: Access<IncrementalAlterConfigsRequest> = Access::per_resource(
     &const {
-        let ([topic, group, cluster], [manage, status]) = (*ALTER_PERMISSIONS, mirrors::PERMISSIONS);
+        let [topic, group, cluster] = *ALTER_PERMISSIONS;
+        let [manage, status] = mirrors::PERMISSIONS;
         let [queue, source, destination] = redrive_checks::PERMISSIONS;
         [
             topic,

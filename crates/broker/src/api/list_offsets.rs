@@ -165,7 +165,8 @@ async fn find(
             found.filter(|found| isolation == Isolation::ReadUncommitted || found.offset < visible_end)
         }
         timestamp => {
-            let (remote, timestamp) = (&context.broker.remote, TimestampMs(timestamp));
+            let remote = &context.broker.remote;
+            let timestamp = TimestampMs(timestamp);
             Box::pin(remote.offset_for_timestamp(&partition, timestamp, isolation, current_leader_epoch)).await?
         }
     };
@@ -182,7 +183,8 @@ async fn find_for_debugging(
     check_timestamp(context.version, asked.timestamp)?;
     let partition = hosted_partition_by_name(context.broker, &context.image, topic, asked.partition_index)?;
     let view = partition.view_for_debugging(strict_epoch_of_client(asked.current_leader_epoch))?;
-    let (timestamp, end_offset) = (asked.timestamp, view.end.0);
+    let timestamp = asked.timestamp;
+    let end_offset = view.end.0;
     let found = match (timestamp, deadline) {
         (LATEST, _) => return Ok(Found::at(view.end)),
         (EARLIEST, _) => return Ok(Found::at(view.start)),

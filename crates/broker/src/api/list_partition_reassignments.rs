@@ -28,7 +28,8 @@ fn hides_move(context: &RequestContext<'_>, topic: &TopicImage, partition: Parti
 
 /// Removes the replicas that a hidden move adds.
 pub(super) fn hide_new_replicas(context: &RequestContext<'_>, topic: &str, index: i32, replicas: &mut Vec<i32>) {
-    let (topic, index) = (context.image.topic_by_name(topic), PartitionIndex(index));
+    let topic = context.image.topic_by_name(topic);
+    let index = PartitionIndex(index);
     if let Some(moving) = topic.filter(|topic| hides_move(context, topic, index)).and_then(|it| it.partition(index)) {
         replicas.retain(|id| !moving.adding_replicas.contains(&BrokerId(*id)));
     }

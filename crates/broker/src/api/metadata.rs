@@ -76,7 +76,8 @@ pub async fn handle(context: &AccessContext<'_>, request: MetadataRequest) -> Me
     }
     count_lookup(context, &image, &wanted);
 
-    let (broker, listener) = (&**context.broker, context.connection.listener.as_str());
+    let broker = &**context.broker;
+    let listener = context.connection.listener.as_str();
     let hidden = presumed_fenced(broker, &image).filter(|_| !broker.replicas.may_be_last_survivor());
     let view = View { broker, image: &image, listener, version: context.version, hidden };
     let mut topics: Vec<MetadataResponseTopic> = match wanted {

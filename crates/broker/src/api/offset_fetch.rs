@@ -52,10 +52,12 @@ async fn fetch_all(
     groups: Vec<OffsetFetchRequestGroup>,
     require_stable: bool,
 ) -> Vec<OffsetFetchResponseGroup> {
-    let (mut fetched, is_only_group) = (Vec::with_capacity(groups.len()), groups.len() == 1);
+    let mut fetched = Vec::with_capacity(groups.len());
+    let is_only_group = groups.len() == 1;
     let mut groups = groups.into_iter().peekable();
     while groups.peek().is_some() && !context.budget.is_exhausted() {
-        let (mut ids, mut round) = (BTreeSet::new(), Vec::new());
+        let mut ids = BTreeSet::new();
+        let mut round = Vec::new();
         while round.len() < MAX_CONCURRENT_GROUPS
             && let Some(group) = groups.next_if(|group| ids.insert(group.group_id.clone()))
         {

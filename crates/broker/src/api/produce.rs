@@ -81,7 +81,8 @@ pub async fn begin(
         Ok(Acks::Leader | Acks::All) | Err(_) => {
             let acks = acks.unwrap_or(Acks::None);
             let Header { api, version, correlation_id, .. } = *header;
-            let (throttle_time_ms, is_answered_early) = (meter.throttle_time_ms(), meter.is_answered_early);
+            let throttle_time_ms = meter.throttle_time_ms();
+            let is_answered_early = meter.is_answered_early;
             Ok(Answer::Later(Box::pin(async move {
                 let mut response = pending.finish(acks).await;
                 pending.broker.replicas.on_produced(appended_at.elapsed());

@@ -30,7 +30,8 @@ pub async fn handle(context: &AccessContext<'_>, request: ShareAcknowledgeReques
 }
 
 async fn serve(context: &AccessContext<'_>, request: &ShareAcknowledgeRequest) -> Outcome<ShareAcknowledgeResponse> {
-    let (broker, epoch) = (context.broker, request.share_session_epoch);
+    let broker = context.broker;
+    let epoch = request.share_session_epoch;
     let member = member(context, request.group_id.as_ref(), request.member_id.as_ref())?;
     if epoch == OPEN_SESSION_EPOCH {
         return Err(refuse(ErrorCode::InvalidShareSessionEpoch, "Only ShareFetch opens a share session."));

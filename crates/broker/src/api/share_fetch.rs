@@ -45,7 +45,8 @@ pub async fn handle(context: &AccessContext<'_>, request: ShareFetchRequest) -> 
 }
 
 async fn serve(context: &AccessContext<'_>, request: &ShareFetchRequest) -> Outcome<ShareFetchResponse> {
-    let (broker, epoch) = (context.broker, request.share_session_epoch);
+    let broker = context.broker;
+    let epoch = request.share_session_epoch;
     let deadline = Instant::now() + Duration::from_millis(request.max_wait_ms.try_into().unwrap_or(0));
     let member = member(context, request.group_id.as_ref(), request.member_id.as_ref())?;
     let batches = batches_of!(request);
@@ -60,7 +61,8 @@ async fn serve(context: &AccessContext<'_>, request: &ShareFetchRequest) -> Outc
     if wants_only_committed(&request.unknown_tagged_fields) {
         Arc::make_mut(&mut config).is_read_committed = true;
     }
-    let (added, forgotten) = (&batches.keys().copied().collect(), &forgotten(request));
+    let added = &batches.keys().copied().collect();
+    let forgotten = &forgotten(request);
     let session = match broker.shares.sessions.begin(SessionRequest {
         member,
         connection: context.share_connection.id,
@@ -84,7 +86,8 @@ async fn serve(context: &AccessContext<'_>, request: &ShareFetchRequest) -> Outc
         session.close(broker);
     } else if let Some(allowance) = context.meter.fetch_allowance().filter(|_| !request.is_renew_ack) {
         fetched = Poll::new(context, &session, request, &config, allowance).run(deadline).await;
-        let (ids, has_records) = (Vec::from_iter(fetched.keys().copied()), fetched.values().any(Result::is_ok));
+        let ids = Vec::from_iter(fetched.keys().copied());
+        let has_records = fetched.values().any(Result::is_ok);
         let empty = session.on_response(&ids, has_records, epoch == OPEN_SESSION_EPOCH);
         fetched.extend(empty.into_iter().map(|id| (id, Ok(Default::default()))));
     }
@@ -157,7 +160,8 @@ fn acquired_records(acquisition: &Acquisition, request: &ShareFetchRequest) -> V
     let size = if request.share_acquire_mode == RECORD_LIMIT { i64::MAX } else { request.batch_size.into() };
     let mut ranges: Vec<AcquiredRecords> = Vec::new();
     for acquired in &acquisition.ranges {
-        let (first_offset, last_offset) = (acquired.offsets.start.value(), acquired.offsets.end.value() - 1);
+        let first_offset = acquired.offsets.start.value();
+        let last_offset = acquired.offsets.end.value() - 1;
         let delivery_count = acquired.delivery_count;
         match ranges
             .last_mut()

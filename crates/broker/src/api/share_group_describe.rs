@@ -16,7 +16,8 @@ pub const ACCESS: Access<ShareGroupDescribeRequest> =
 
 pub async fn handle(context: &AccessContext<'_>, request: ShareGroupDescribeRequest) -> ShareGroupDescribeResponse {
     let repeats = Repeats::count(&request.group_ids);
-    let (mut groups, mut group_ids) = (Vec::new(), Vec::new());
+    let mut groups = Vec::new();
+    let mut group_ids = Vec::new();
     for group_id in repeats.distinct() {
         match check_describable(context, &group_id) {
             Ok(()) => group_ids.push(group_id),

@@ -60,7 +60,8 @@ async fn commit(
         .and_then(|(topic_id, partition)| broker.replicas.partition(TopicPartition { topic_id, partition }))
         .filter(|partition| partition.leader_epoch().is_some())
         .ok_or(ErrorCode::NotCoordinator)?;
-    let (producer_id, producer_epoch) = (ProducerId(request.producer_id), ProducerEpoch(request.producer_epoch));
+    let producer_id = ProducerId(request.producer_id);
+    let producer_epoch = ProducerEpoch(request.producer_epoch);
     let is_v2 = context.version >= FIRST_V2_VERSION;
     transactions::verify(broker, &partition, &request.transactional_id, producer_id, producer_epoch, is_v2)
         .await

@@ -190,7 +190,8 @@ impl FetchSessions {
     /// Applies a request to its session and returns the partitions to read. An error is a top-level error of the
     /// response.
     pub fn begin(&self, request: SessionRequest, now: TimestampMs) -> Result<Plan, ErrorCode> {
-        let (session_id, own_session) = (request.session_id, self.find(&request, now));
+        let session_id = request.session_id;
+        let own_session = self.find(&request, now);
         if request.session_epoch == INITIAL_EPOCH || request.session_epoch == FINAL_EPOCH {
             // A full request closes the session that it names.
             if own_session.is_some() {
@@ -320,7 +321,8 @@ impl Plan {
         let SessionRequest { principal, view, session_epoch, uses_topic_ids, partitions, .. } = request;
         let kind =
             if session_epoch == INITIAL_EPOCH { PlanKind::Full { uses_topic_ids } } else { PlanKind::Sessionless };
-        let (partitions, watcher) = (distinct(partitions), Watcher::default());
+        let partitions = distinct(partitions);
+        let watcher = Watcher::default();
         Self { principal, view, kind, total_partitions: partitions.len(), partitions, watcher, session: None }
     }
 

@@ -61,7 +61,8 @@ struct Waiting<'a>(&'a AtomicU64, u64);
 impl ShortWaits {
     /// Must be called on a runtime. The broker has taken its roles from each of `images`.
     pub fn start(broker_id: BrokerId, images: watch::Receiver<Arc<ClusterImage>>) -> Self {
-        let ((sender, period), micros) = (watch::channel(None), Arc::default());
+        let (sender, period) = watch::channel(None);
+        let micros = Arc::default();
         let task = task::spawn(follow(broker_id, images, sender, Arc::clone(&micros)));
         Self { period, micros, task }
     }
@@ -169,7 +170,8 @@ mod tests {
 
     /// One partition, and brokers that are not fenced.
     fn image(leader: i32, live: &[i32]) -> Arc<ClusterImage> {
-        let (mut image, topic_id) = (ClusterImage::default(), TopicId::from_random([1; 16]));
+        let mut image = ClusterImage::default();
+        let topic_id = TopicId::from_random([1; 16]);
         for &id in live {
             image.replay(&registration(id, false));
         }
@@ -203,7 +205,8 @@ mod tests {
             }
         };
         let consumer = async {
-            let (began, mut count) = (Instant::now(), 0);
+            let began = Instant::now();
+            let mut count = 0;
             while began.elapsed().as_secs() < seconds {
                 let _ = tokio::time::timeout(MAX_WAIT, waits.end_of_wait(partitions)).await;
                 count += 1;

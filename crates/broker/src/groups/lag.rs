@@ -149,7 +149,8 @@ impl GroupLags {
 
 /// Refreshes the lags periodically until the broker is dropped.
 pub(crate) async fn refresh_periodically(broker: Weak<Broker>) {
-    let (mut all, mut losses) = (Lags::default(), Losses::default());
+    let mut all = Lags::default();
+    let mut losses = Losses::default();
     loop {
         tokio::time::sleep(poll_interval(all.partitions.len() + all.unknown)).await;
         let Some(broker) = broker.upgrade() else { return };
@@ -162,7 +163,9 @@ pub(crate) async fn refresh_periodically(broker: Weak<Broker>) {
 /// Publishes the lags, and returns all of them. With many offsets, the computations would stall the runtime's other tasks.
 async fn poll(broker: Arc<Broker>, previous: Lags, losses: Losses) -> (Lags, Losses) {
     let visited = broker.group_lags.watcher.take_visits(&broker.image());
-    let (groups, image, now) = (broker.groups.consumption().await, broker.image(), clock::now());
+    let groups = broker.groups.consumption().await;
+    let image = broker.image();
+    let now = clock::now();
     let (plan, groups, image) = task::blocking(move || (Plan::new(&groups, &image, &previous), groups, image)).await;
     let positions: Vec<_> = plan.entries.iter().map(|entry| entry.position).collect();
     let responses = broker.replicas.ask_leaders_with_log_starts(&image, &positions).await;
@@ -172,7 +175,8 @@ async fn poll(broker: Arc<Broker>, previous: Lags, losses: Losses) -> (Lags, Los
         let starts = plan.log_starts(&responses, &configs);
         let all = plan.into_lags(&responses.into_iter().map(|(index, (info, _))| (index, info)).collect());
         let liveness = groups.iter().map(|group| (group.group_id.clone(), liveness(group, now))).collect();
-        let (limited, topics) = (Arc::new(all.limited(&liveness)), all.by_topic());
+        let limited = Arc::new(all.limited(&liveness));
+        let topics = all.by_topic();
         *publisher.group_lags.latest.lock() = limited;
         *publisher.group_lags.topics.lock() = topics;
         *publisher.group_lags.polled_at.lock() = Some(now);
@@ -265,7 +269,8 @@ impl Plan {
 
     /// What compaction removes is no loss.
     fn log_starts(&self, responses: &BTreeMap<usize, (LagInfo, Option<Offset>)>, configs: &Configs<'_>) -> LogStarts {
-        let (mut starts, mut only_compacted) = (LogStarts::new(), BTreeMap::new());
+        let mut starts = LogStarts::new();
+        let mut only_compacted = BTreeMap::new();
         for (index, (_, start)) in responses {
             let Entry { committed, position, .. } = &self.entries[*index];
             let Some(start) = start.filter(|start| *start > Offset(0)) else { continue };

@@ -39,7 +39,8 @@ pub(super) struct Loss {
 impl Losses {
     /// The state after a poll, and the losses to report.
     pub fn after(&self, groups: &[Consumption], starts: &LogStarts, now: TimestampMs) -> (Self, Vec<Loss>) {
-        let (mut next, mut losses) = (Self::default(), Vec::new());
+        let mut next = Self::default();
+        let mut losses = Vec::new();
         for group in groups {
             let mut settled = self.settled.get(&group.group_id).cloned().unwrap_or_default();
             if liveness(group, now) != Liveness::Abandoned {
@@ -61,7 +62,9 @@ fn can_lose(group: &Consumption, topic: &str) -> bool {
 /// `offsets` are those of one group in one topic.
 fn settle(offsets: &[CommittedOffset], starts: &LogStarts, settled: &mut LogStarts) -> Option<Loss> {
     let CommittedOffset { group_id, topic, .. } = offsets.first()?;
-    let (starts, mut partitions, mut total) = (starts.get(topic)?, Vec::new(), 0_i64);
+    let starts = starts.get(topic)?;
+    let mut partitions = Vec::new();
+    let mut total = 0_i64;
     for committed in offsets.iter().filter(|committed| committed.offset >= Offset(0)) {
         let Some(&start) = starts.get(&committed.partition) else { continue };
         // A higher one is of a deleted topic with the same name.
@@ -100,10 +103,13 @@ mod tests {
     fn polls<const N: usize>(topic: &str, idle_ms: i64, polls: [(i64, i64, bool); N]) -> [i64; N] {
         let mut state = Losses::default();
         polls.map(|(offset, start, has_members)| {
-            let (group_id, partition, mut group) = ("g".to_owned(), PartitionIndex(0), Consumption::default());
+            let group_id = "g".to_owned();
+            let partition = PartitionIndex(0);
+            let mut group = Consumption::default();
             (group.group_id, group.has_members, group.last_commit) =
                 (group_id.clone(), has_members, Some(TimestampMs(0)));
-            let (topic, topic_id) = (topic.to_owned(), TopicId::ZERO);
+            let topic = topic.to_owned();
+            let topic_id = TopicId::ZERO;
             let starts = LogStarts::from([(topic.clone(), [(partition, Offset(start))].into())]);
             group.unsubscribed_topics = vec!["former".to_owned()];
             group.offsets = vec![CommittedOffset { group_id, topic, topic_id, partition, offset: Offset(offset) }];

@@ -83,7 +83,8 @@ fn assignor(name: &str) -> Option<Assignor> {
 
 /// Updates the snapshot on the first request after each new image, and shares it among all shards.
 pub(super) fn cluster_source(config: &BrokerConfig, images: watch::Receiver<Arc<ClusterImage>>) -> ClusterSource {
-    let (broker_id, properties) = (config.node_id, config.properties.clone());
+    let broker_id = config.node_id;
+    let properties = config.properties.clone();
     let cache: Mutex<(Arc<ClusterImage>, Arc<ClusterSnapshot>)> = Mutex::default();
     Arc::new(move || {
         let (previous, snapshot) = &mut *cache.lock();

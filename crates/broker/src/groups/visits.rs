@@ -79,7 +79,8 @@ impl Visits {
         let workers = Arc::clone(&self.workers.lock());
         let partitions = partitions.filter(|(_, _, kind)| workers.is_relevant(group_id, &consumer.client, *kind));
         let visits = Vec::from_iter(partitions.filter_map(|(topic, index, kind)| {
-            let (topic_id, partition) = (context.image.topic_id(topic)?, PartitionIndex(index));
+            let topic_id = context.image.topic_id(topic)?;
+            let partition = PartitionIndex(index);
             context.image.partition(topic_id, partition)?;
             Some((TopicPartition { topic_id, partition }, kind))
         }));

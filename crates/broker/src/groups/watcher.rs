@@ -94,7 +94,8 @@ impl Watcher {
 pub(super) async fn follow(broker: &Arc<Broker>, groups: Vec<Consumption>, lags: Lags, visited: Visited) -> Lags {
     let shared = Arc::clone(broker);
     let (questions, lags) = task::blocking(move || {
-        let (watcher, now) = (&shared.group_lags.watcher, clock::now());
+        let watcher = &shared.group_lags.watcher;
+        let now = clock::now();
         watcher.fetches.expire(now.value());
         let observations = observations(&shared.image(), &groups, &lags, visited, now);
         let questions = watcher.watch.lock().observe(observations, watcher.now_ms());

@@ -21,7 +21,9 @@ struct Lag {
 
 impl Groups {
     pub fn sample(&mut self, broker: &Broker, samples: &mut Samples) {
-        let (topics, queues, image) = (broker.group_lags.topics(), broker.shares.progress(), broker.image());
+        let topics = broker.group_lags.topics();
+        let queues = broker.shares.progress();
+        let image = broker.image();
         // An age as of now would include the time since the poll, in which the group has probably moved on.
         let polled = broker.group_lags.polled_at();
         let of_groups = topics.iter().map(|lag| {

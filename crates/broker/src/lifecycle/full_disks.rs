@@ -20,7 +20,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Never ends. Sends nothing while all directories have space.
 pub(super) async fn report(broker_id: BrokerId, controller: Arc<dyn Controller>, manager: Arc<ReplicaManager>) {
     let images = controller.images();
-    let (mut reported, mut reported_at) = (vec![], Instant::now());
+    let mut reported = vec![];
+    let mut reported_at = Instant::now();
     loop {
         sleep(CHECK_INTERVAL).await;
         let replicas = manager.full_replicas();

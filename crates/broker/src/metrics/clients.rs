@@ -80,7 +80,8 @@ impl Clients {
 
     /// A client that has sent its id is listed too. It is anonymous, because `user` is only its claim.
     pub(crate) fn on_failed_login(&self, info: &ConnectionInfo, tally: &Arc<Tally>, user: Option<&str>, reason: &str) {
-        let (anonymous, client_id) = (Principal::anonymous(), tally.take_client_id());
+        let anonymous = Principal::anonymous();
+        let client_id = tally.take_client_id();
         if let Some(client_id) = &client_id {
             tally.on_errors(ErrorCode::SaslAuthenticationFailed.code(), 1);
             drop(self.attach(info, &anonymous, client_id, tally));
@@ -128,7 +129,8 @@ pub(crate) async fn sample_periodically(broker: Weak<Broker>) {
     loop {
         tokio::time::sleep(INTERVAL).await;
         let Some(broker) = broker.upgrade() else { return };
-        let (clients, image) = (&broker.counters.clients, broker.image());
+        let clients = &broker.counters.clients;
+        let image = broker.image();
         clients.table.lock().forget_deleted_topics(|topic_id| image.topic(topic_id).is_some());
         let brokers = image.brokers.keys().filter(|id| image.is_live(**id)).count();
         let signs = clients.table.lock().end_interval(Instant::now(), brokers);
@@ -226,7 +228,8 @@ mod tests {
 
     #[test]
     fn a_loopback_address_is_unreachable_only_from_another_host() {
-        let (loopback, remote) = (IpAddr::from([127, 0, 0, 1]), IpAddr::from([10, 0, 0, 1]));
+        let loopback = IpAddr::from([127, 0, 0, 1]);
+        let remote = IpAddr::from([10, 0, 0, 1]);
         assert!(why_unreachable(&[loopback], remote).is_some());
         assert!(why_unreachable(&[], loopback).is_some());
         assert_eq!(why_unreachable(&[loopback], loopback).or(why_unreachable(&[remote], remote)), None);

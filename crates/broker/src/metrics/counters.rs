@@ -104,7 +104,8 @@ impl Counters {
     #[must_use]
     pub fn topics<'a>(&self, image: &'a ClusterImage) -> (TopicCounts, Vec<(&'a str, TopicCounts)>) {
         let topics = self.topics.read();
-        let (mut total, mut by_name) = (topics.deleted, Vec::with_capacity(topics.by_id.len()));
+        let mut total = topics.deleted;
+        let mut by_name = Vec::with_capacity(topics.by_id.len());
         for (topic_id, counters) in &topics.by_id {
             let counts = TopicCounts::load(counters);
             total.add_all(counts);
@@ -225,7 +226,8 @@ mod tests {
         let mut counts = TopicCounts::default();
         counts.add(TopicCounter::BytesIn, 10);
         for round in 1..=100 {
-            let (mut image, topic_id) = (ClusterImage::default(), TopicId::from_random([round; 16]));
+            let mut image = ClusterImage::default();
+            let topic_id = TopicId::from_random([round; 16]);
             image.replay(&MetadataRecord::Topic { topic_id, name: "recreated".to_owned() });
             let image = Arc::new(image);
             counters.on_topic_request(None, topic_id, counts, || Arc::clone(&image));

@@ -28,7 +28,8 @@ pub(crate) enum Liveness {
 /// The groups that get series for their partitions, given each one's number of partitions. No group gets only a part,
 /// because sums over it would be wrong.
 pub(crate) fn with_partition_series<'a>(groups: impl Iterator<Item = (Liveness, &'a str, usize)>) -> BTreeSet<&'a str> {
-    let (mut chosen, mut left) = (BTreeSet::new(), MAX_PARTITIONS);
+    let mut chosen = BTreeSet::new();
+    let mut left = MAX_PARTITIONS;
     for (_, group_id, partitions) in BTreeSet::from_iter(groups) {
         if partitions <= left {
             left -= partitions;

@@ -121,7 +121,8 @@ impl ConnectionBuffers {
         usage: Arc<Usage>,
         writer: AbortHandle,
     ) -> Registration<'_> {
-        let (unsent_limit, progressed_at) = (MAX_SOCKET_BYTES, Instant::now());
+        let unsent_limit = MAX_SOCKET_BYTES;
+        let progressed_at = Instant::now();
         let mut connection =
             Connection { socket, is_tls, usage, writer, unsent_limit, progress: (0, 0), progressed_at };
         connection.limit_unsent(self.fair_share());

@@ -212,7 +212,8 @@ async fn exchange(
     let socket = if let Stream::Socket(socket) = &transport { socket.buffers() } else { None };
     let is_tls = matches!(transport, Stream::Socket(Transport::Tls(_)));
     let mut connection_meter = ConnectionMeter::new(&broker.quotas);
-    let (work, writer_turns) = (connection_meter.work().clone(), turns.for_writer());
+    let work = connection_meter.work().clone();
+    let writer_turns = turns.for_writer();
     let (read_half, mut writer): (Box<dyn AsyncRead + Send + Unpin>, _) = match transport {
         Stream::Socket(Transport::Plain(stream)) => {
             let (read_half, write_half) = stream.into_split();
@@ -281,8 +282,10 @@ async fn handle_requests<R: AsyncRead + Unpin>(
     let Gates { sasl, mut slot, connection_meter, turns } = gates;
     let mut principal = client.principal.clone();
     let idle = broker.config.network.connections_max_idle;
-    let (catch_up_timeout, grants) = (CatchUpTimeout::default(), Grants::default());
-    let (clients, tally) = (&broker.counters.clients, &Arc::<Tally>::default());
+    let catch_up_timeout = CatchUpTimeout::default();
+    let grants = Grants::default();
+    let clients = &broker.counters.clients;
+    let tally = &Arc::<Tally>::default();
     let software = &ClientSoftware::default();
     let mut session = None;
     // The set polls its one future only when that was woken, so a request takes no lock that connections share.
@@ -372,7 +375,8 @@ async fn handle_requests<R: AsyncRead + Unpin>(
                 return Err(Ended::Isolated);
             }
             Ok(Incoming::Request { header, body }) => {
-                let (image, client_id) = (broker.image(), header.client_id.as_deref());
+                let image = broker.image();
+                let client_id = header.client_id.as_deref();
                 debug!(
                     target: crate::loggers::REQUESTS,
                     api = header.api.name(),
@@ -454,7 +458,8 @@ async fn next_frame<R: AsyncRead + Unpin>(
     slot: Option<&Slot>,
 ) -> Result<Option<Frame>, Ended> {
     let max_idle = max_idle.unwrap_or(Duration::MAX);
-    let (interval, mut idle) = (max_idle.min(IDLE_AFTER), Duration::ZERO);
+    let interval = max_idle.min(IDLE_AFTER);
+    let mut idle = Duration::ZERO;
     loop {
         let received = frames.received_bytes();
         tokio::select! {

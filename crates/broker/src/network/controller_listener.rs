@@ -156,7 +156,8 @@ impl Client<'_> {
     }
 
     async fn respond(&self, header: &Header, body: Bytes) -> Option<Bytes> {
-        let (image, version) = (self.image(), header.version);
+        let image = self.image();
+        let version = header.version;
         Some(match header.api {
             ApiKey::SaslHandshake => {
                 encode(header, &make!(SaslHandshakeResponse { error_code: ErrorCode::IllegalSaslState.code() }))
@@ -176,7 +177,8 @@ impl Client<'_> {
                 Err(error) => encode(header, &make!(DescribeQuorumResponse { error_code: error.code() })),
             },
             api => {
-                let (from, api) = (self.info.peer, api.name());
+                let from = self.info.peer;
+                let api = api.name();
                 tracing::warn!(%from, api, "a controller listener does not serve this request; send it to a broker");
                 return None;
             }
@@ -195,7 +197,8 @@ impl Client<'_> {
         let voters = self.controller.voters().endpoints;
         let leader = self.controller.quorum_status().leader.filter(|leader| voters.contains_key(leader));
         let nodes = voters.iter().map(|(id, endpoint)| {
-            let (host, port) = (endpoint.host.as_str().into(), endpoint.port.into());
+            let host = endpoint.host.as_str().into();
+            let port = endpoint.port.into();
             make!(DescribeClusterBroker { broker_id: id.value(), host, port })
         });
         let mut response = make!(DescribeClusterResponse {
@@ -218,7 +221,8 @@ impl Client<'_> {
         if decision.is_allowed() {
             return Ok(());
         }
-        let (client_id, principal) = (header.client_id.as_deref(), &self.principal);
+        let client_id = header.client_id.as_deref();
+        let principal = &self.principal;
         let origin = audit::Origin { connection: &self.info, client_id, api: header.api, principal };
         audit::record_denial(origin, operation, Resource::CLUSTER, decision);
         Err(ErrorCode::ClusterAuthorizationFailed)

@@ -99,7 +99,9 @@ impl<'a, L: LoginChannel> Conversation<'a, L> {
                 ..Failure::new(format!("no login within vltava.sasl.login.timeout.ms ({limit:?})"))
             })
         });
-        let (peer, listener, reauthentication) = (info.peer, info.listener.as_str(), self.previous.is_some());
+        let peer = info.peer;
+        let listener = info.listener.as_str();
+        let reauthentication = self.previous.is_some();
         let mechanism = self.mechanism.map(Mechanism::name);
         match &outcome {
             Ok(login) => {
@@ -217,7 +219,8 @@ impl<'a, L: LoginChannel> Conversation<'a, L> {
 
     fn check_same_principal(&self, principal: &Principal, envelope: &Envelope) -> Result<(), Failure> {
         let Some(previous) = self.previous.filter(|previous| previous.principal != *principal) else { return Ok(()) };
-        let (old, new) = (previous.principal.name(), principal.name());
+        let old = previous.principal.name();
+        let new = principal.name();
         Err(Failure {
             user: Some(new.to_owned()),
             response: envelope

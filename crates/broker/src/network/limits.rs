@@ -351,7 +351,8 @@ mod tests {
     fn both_limits_apply_and_closing_frees_a_slot() {
         let limits = Arc::new(ConnectionLimits::default());
         let bounds = Bounds { max: 3, reserve: 0, leak_reserve: 0, max_per_ip: 2 };
-        let (here, there) = (IpAddr::from([127, 0, 0, 1]), IpAddr::from([10, 0, 0, 1]));
+        let here = IpAddr::from([127, 0, 0, 1]);
+        let there = IpAddr::from([10, 0, 0, 1]);
         let first = limits.admit(here, bounds).expect("a free slot");
         let _second = limits.admit(here, bounds).expect("a free slot");
         assert_eq!(limits.admit(here, bounds).err(), Some(TooMany::PerIp(2)));
@@ -389,7 +390,8 @@ mod tests {
     #[test]
     fn a_new_connection_replaces_the_longest_idle_of_the_client_with_the_most() {
         let limits = Arc::<ConnectionLimits>::default();
-        let (quiet, leaked) = (connect_many(&limits, 1, "quiet", 1), connect_many(&limits, 1, "leaky", 20));
+        let quiet = connect_many(&limits, 1, "quiet", 1);
+        let leaked = connect_many(&limits, 1, "leaky", 20);
         let _busy = connect_many(&limits, 2, "busy", 42);
         let offers = Vec::from_iter(quiet.iter().chain(&leaked[..MANY_IDLE]).map(Slot::offer));
         let _below_the_limit = connect_many(&limits, 2, "busy", 1);
@@ -401,8 +403,8 @@ mod tests {
 
     #[test]
     fn a_leak_replaces_no_connection_of_a_small_address() {
-        let (limits, bounds) =
-            (Arc::<ConnectionLimits>::default(), Bounds { max: 128, reserve: 0, leak_reserve: 0, ..BOUNDS });
+        let limits = Arc::<ConnectionLimits>::default();
+        let bounds = Bounds { max: 128, reserve: 0, leak_reserve: 0, ..BOUNDS };
         let admit = |host: u8| limits.admit(IpAddr::from([10, 0, 0, host]), bounds);
         let slots = Vec::from_iter((0..128).map(|number| admit(u8::from(number < 15)).expect("a free slot")));
         let offers = Vec::from_iter(slots[..15].iter().map(Slot::offer));
@@ -421,8 +423,10 @@ mod tests {
 
     #[test]
     fn the_holder_is_reported_only_at_the_limit_and_once_per_interval() {
-        let (limits, now) = (Arc::<ConnectionLimits>::default(), Instant::now());
-        let (_busy, leaked) = (connect_many(&limits, 1, "busy", 34), connect_many(&limits, 2, "line\nbreak", 29));
+        let limits = Arc::<ConnectionLimits>::default();
+        let now = Instant::now();
+        let _busy = connect_many(&limits, 1, "busy", 34);
+        let leaked = connect_many(&limits, 2, "line\nbreak", 29);
         let _offers: Vec<_> = leaked.iter().map(Slot::offer).collect();
         assert_eq!(limits.holder_to_report(BOUNDS, now), None);
         let _last = connect(&limits, 2, "other");

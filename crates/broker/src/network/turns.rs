@@ -170,7 +170,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn connections_that_wait_or_close_delay_no_other() {
-        let (turns, begun) = (Turns::new(), Instant::now());
+        let turns = Turns::new();
+        let begun = Instant::now();
         let _long_poll = connection(&turns, tokio::time::sleep(Duration::from_secs(60)));
         let mut connections = burst(&turns, 100);
         let last = connections.pop().unwrap();

@@ -150,7 +150,8 @@ mod tests {
     #[test]
     fn a_client_that_obeys_throttling_gets_its_quota() {
         let (mut buckets, start) = buckets();
-        let (mut now, mut sent) = (start, 0.0);
+        let mut now = start;
+        let mut sent = 0.0;
         for size in [1.0, 700.0, 16_384.0, 90.0].into_iter().cycle().take(4000) {
             sent += size;
             now += buckets.charge(account(1, 1000.0), size, now);

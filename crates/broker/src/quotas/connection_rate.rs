@@ -79,7 +79,8 @@ mod tests {
 
     #[test]
     fn connections_wait_up_to_a_limit_and_closed_ones_cost_nothing() {
-        let (start, second) = (Instant::now(), Duration::from_secs(1));
+        let start = Instant::now();
+        let second = Duration::from_secs(1);
         let mut buckets = Buckets::new(second, start);
         let limits = [(Account { id: 1, overflow_id: 0, rate: 1.0 }, second)];
         let verdicts = [0, 0, 0, 0, 1].map(|at| decide(&mut buckets, &limits, second, start + at * second));

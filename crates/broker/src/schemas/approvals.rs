@@ -40,7 +40,9 @@ mod tests {
     fn a_new_lease_does_not_extend_the_approvals_of_an_older_one() {
         let [old, new] =
             [1, 2].map(|id| SchemaUse { id: SchemaId::Id(id), part: Part::Value, strategy: Strategy::Topic });
-        let (mut approvals, topic, now) = (Approvals::default(), TopicId::ZERO, Instant::now());
+        let mut approvals = Approvals::default();
+        let topic = TopicId::ZERO;
+        let now = Instant::now();
         let [first_end, second_end] = [1, 2].map(|seconds| now + Duration::from_secs(seconds));
         approvals.insert(topic, &[old], first_end);
         approvals.insert(topic, &[new], second_end);

@@ -64,7 +64,8 @@ impl<'a> Validation<'a> {
     /// `None` if the topic validates nothing. These configs have no broker-wide defaults.
     pub(crate) fn of(image: &ClusterImage, topic: &'a TopicImage) -> Option<Self> {
         let configs = image.configs.get(&ConfigResource::Topic(topic.topic_id))?;
-        let (mut is_enabled, mut chosen) = ([false; 2], [Strategy::Topic; 2]);
+        let mut is_enabled = [false; 2];
+        let mut chosen = [Strategy::Topic; 2];
         for (name, value) in configs.iter() {
             let is_true = || value.trim().eq_ignore_ascii_case("true");
             match name.strip_prefix("vltava.").or_else(|| name.strip_prefix("confluent.")) {
@@ -93,8 +94,11 @@ impl<'a> Validation<'a> {
         if let Some(index) = ids.overflow {
             reject(index, format!("a batch may have at most {MAX_SCHEMA_IDS} different schema ids"));
         }
-        let (mut uses, mut indexes) = (Vec::new(), Vec::new());
-        let (approvals, topic_id, now) = (&broker.schemas.approvals, self.topic.topic_id, Instant::now());
+        let mut uses = Vec::new();
+        let mut indexes = Vec::new();
+        let approvals = &broker.schemas.approvals;
+        let topic_id = self.topic.topic_id;
+        let now = Instant::now();
         for (&(part, id), &index) in &ids.first_records {
             let strategy = self.strategies[part as usize].expect("only validated parts are collected");
             match id.map(|id| SchemaUse { id, part, strategy }) {

@@ -37,7 +37,8 @@ mod tests {
     #[test]
     fn a_waiting_writer_goes_next_unless_it_gives_up() {
         let [first, second] = [1, 2].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
-        let (mut queue, now) = (WriterQueue::default(), Instant::now());
+        let mut queue = WriterQueue::default();
+        let now = Instant::now();
         assert!(queue.is_next(first, now));
         assert!(!queue.is_next(second, now));
         queue.remove(first);

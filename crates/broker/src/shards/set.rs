@@ -64,7 +64,8 @@ impl<C: Coordinator> ShardSet<C> {
     /// Has the shards delete their expired state after each interval, until the set is dropped.
     pub fn schedule_expiry(self: &Arc<Self>, replicas: &Arc<ReplicaManager>, name: &'static str, interval: Duration) {
         let mut job = replicas.scheduler().job(name).with_period(interval);
-        let (set, replicas) = (Arc::downgrade(self), Arc::downgrade(replicas));
+        let set = Arc::downgrade(self);
+        let replicas = Arc::downgrade(replicas);
         task::spawn(async move {
             let mut pause = first_expiry_delay(interval);
             loop {

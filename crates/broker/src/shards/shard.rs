@@ -183,7 +183,8 @@ impl<C: Coordinator> ShardHandle<C> {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
         let (answer, answered) = oneshot::channel();
-        let (is_large, work_time) = (is_large_request(), WorkTime::current());
+        let is_large = is_large_request();
+        let work_time = WorkTime::current();
         let request = Request::Ask { event, answer, even_if_replaced, transaction, is_large, work_time };
         if self.requests.send(request).await.is_err() {
             return Err(ErrorCode::NotCoordinator);
@@ -332,7 +333,8 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
         let now = self.now();
         let decision = hand_over_if_large(&*self.log, || self.coordinator.loaded(now));
         self.execute(decision);
-        let (partition, leader_epoch) = (self.log.name(), self.leader_epoch);
+        let partition = self.log.name();
+        let leader_epoch = self.leader_epoch;
         if end > self.log.log_start_offset() {
             tracing::info!(partition, %leader_epoch, %end, took = ?began.elapsed(), "loaded a coordinator");
         } else {
@@ -500,7 +502,8 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
                 }
                 Ok(None) => Ok(()),
                 Err(error) => {
-                    let (partition, count) = (self.log.name(), records.len());
+                    let partition = self.log.name();
+                    let count = records.len();
                     tracing::warn!(name: "every-30-seconds", partition, %error, count, "cannot append a coordinator's records");
                     Err(error)
                 }

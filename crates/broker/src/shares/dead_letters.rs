@@ -48,7 +48,8 @@ struct Built {
 type Oversized = BTreeMap<Offset, usize>;
 
 pub(super) async fn run(broker: &Weak<Broker>, hosted: &Arc<HostedPartition>) -> Job {
-    let (mut backoff, mut oversized) = (BACKOFF, Oversized::new());
+    let mut backoff = BACKOFF;
+    let mut oversized = Oversized::new();
     loop {
         let pending = hosted.wait_for(|machine| {
             let letters: Vec<_> = machine.pending_dead_letters().collect();
@@ -63,7 +64,8 @@ pub(super) async fn run(broker: &Weak<Broker>, hosted: &Arc<HostedPartition>) ->
             continue;
         };
         if previous.as_ref() != Some(&problem) {
-            let (group, partition) = (&*hosted.group_id, hosted.log.name());
+            let group = &*hosted.group_id;
+            let partition = hosted.log.name();
             tracing::warn!(group, %partition, "dead letters stay pending: {problem}");
         }
         tokio::time::sleep(backoff.on_failure()).await;
@@ -86,13 +88,16 @@ async fn write_all(
         return Ok(());
     };
     let target = find_target(broker, hosted, topic).await?;
-    let (mut first, mut outcome, copies_records) = (0, Ok(()), config.copies_dead_letters);
+    let mut first = 0;
+    let mut outcome = Ok(());
+    let copies_records = config.copies_dead_letters;
     let log_start_offset = hosted.log.log_start_offset();
     oversized.retain(|offset, size| copies_records && *size > target.max_bytes && log_start_offset <= *offset);
     letters.retain(|letter| !oversized.contains_key(&letter.offset));
     let letters: Arc<[DeadLetter]> = letters.into();
     while first < letters.len() {
-        let (source, letters) = (Arc::clone(hosted), Arc::clone(&letters));
+        let source = Arc::clone(hosted);
+        let letters = Arc::clone(&letters);
         let built =
             hosted.log.disk().cold_reads.run(move || build(&source, &letters[first..], target, copies_records)).await;
         first += built.count;
@@ -167,10 +172,12 @@ async fn create_topic(broker: &Broker, name: &str) -> Result<(), String> {
 
 /// Blocks on the disk. Only a batch of one dead letter can exceed the limit of the target.
 fn build(hosted: &HostedPartition, letters: &[DeadLetter], target: Target, copies_records: bool) -> Built {
-    let (group_id, TopicPartition { topic_id, partition }) = (hosted.group_id.to_string(), hosted.log.id());
+    let group_id = hosted.group_id.to_string();
+    let TopicPartition { topic_id, partition } = hosted.log.id();
     let source = Source { group_id, topic: hosted.log.name().topic.clone(), topic_id, partition, copies_records };
     let mut batch = DeadLetterBatch::new(target.max_bytes, hosted.log.clock().latest());
-    let (mut records, mut read_end) = (BTreeMap::new(), Offset(0));
+    let mut records = BTreeMap::new();
+    let mut read_end = Offset(0);
     let failed = |problem| Built { count: 1, batch: Err(problem) };
     for (index, letter) in letters.iter().enumerate() {
         if copies_records && read_end <= letter.offset {
@@ -190,7 +197,8 @@ fn build(hosted: &HostedPartition, letters: &[DeadLetter], target: Target, copie
 
 /// Reads the batch of the first letter. Returns the letters' records in it, and the offset below which the log has no others.
 fn read_batch(hosted: &HostedPartition, letters: &[DeadLetter]) -> Result<(BTreeMap<Offset, Record>, Offset), String> {
-    let (offset, mut records) = (letters[0].offset, BTreeMap::new());
+    let offset = letters[0].offset;
+    let mut records = BTreeMap::new();
     let request = read_request(hosted, offset, 0, Isolation::ReadUncommitted);
     let read = match hosted.log.read_records(&request, ReadMode::ColdCopy) {
         Err(ErrorCode::OffsetOutOfRange) => return Ok((records, hosted.log.log_start_offset())),

@@ -82,14 +82,15 @@ impl HostedPartition {
     }
 
     fn next_offset(&self, config: &ShareConfig) -> Option<Offset> {
-        let (offset, log_start_offset) =
-            (self.read(|machine| machine.next_offset(config))??, self.log.log_start_offset());
+        let offset = self.read(|machine| machine.next_offset(config))??;
+        let log_start_offset = self.log.log_start_offset();
         if log_start_offset <= offset {
             return Some(offset);
         }
         let (count, offset) =
             self.update(|machine, _| (machine.on_log_start(log_start_offset), machine.next_offset(config)))?;
-        let (group, partition) = (&*self.group_id, self.log.name());
+        let group = &*self.group_id;
+        let partition = self.log.name();
         tracing::warn!(group, %partition, count, %log_start_offset, "records were deleted before a share group finished them");
         offset
     }
@@ -138,7 +139,8 @@ fn classify(views: &[BatchView<'_>], aborted: &[AbortedTransaction]) -> Vec<LogB
 fn acquired_batches(read: &Bytes, views: &[BatchView<'_>], acquisition: &Acquisition) -> Bytes {
     let by_batch = acquisition.ranges.chunk_by(|left, right| left.batch == right.batch);
     let used: Vec<_> = by_batch.map(|ranges| &views[ranges[0].batch]).collect();
-    let (last, size) = (used[used.len() - 1], used.iter().map(|view| view.bytes.len()).sum::<usize>());
+    let last = used[used.len() - 1];
+    let size = used.iter().map(|view| view.bytes.len()).sum::<usize>();
     let span = used[0].position..last.position + last.bytes.len();
     if span.len() == size && size >= read.len() / 2 {
         return read.slice(span);

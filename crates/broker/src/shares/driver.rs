@@ -55,7 +55,8 @@ async fn follow_log(hosted: &HostedPartition) -> Job {
 }
 
 async fn load(broker: &Weak<Broker>, hosted: &HostedPartition) -> Result<SharePartition, ErrorCode> {
-    let (mut backoff, mut initial) = (BACKOFF, None);
+    let mut backoff = BACKOFF;
+    let mut initial = None;
     loop {
         match try_load(&upgrade(broker)?, hosted, &mut initial).await {
             Ok(machine) => return Ok(machine),
@@ -73,7 +74,8 @@ async fn try_load(
     hosted: &HostedPartition,
     initial: &mut Option<Offset>,
 ) -> Result<SharePartition, ErrorCode> {
-    let (log, epoch) = (&hosted.log, Some(hosted.leader_epoch));
+    let log = &hosted.log;
+    let epoch = Some(hosted.leader_epoch);
     let initial = match *initial {
         Some(offset) => offset,
         None => *initial.insert(initial_offset(broker, hosted).await?),
@@ -97,7 +99,8 @@ async fn initial_offset(broker: &Broker, hosted: &HostedPartition) -> Result<Off
     let image = broker.image();
     let configs = image.configs.get(&ConfigResource::Group(hosted.group_id.to_string()));
     let reset = configs.and_then(|configs| ShareOffsetReset::parse(configs.get("share.auto.offset.reset")?));
-    let (log, epoch) = (Arc::clone(&hosted.log), Some(hosted.leader_epoch));
+    let log = Arc::clone(&hosted.log);
+    let epoch = Some(hosted.leader_epoch);
     let isolation = isolation(&broker.groups.share_config(&hosted.group_id));
     let (latest, _) = log.latest_offset(isolation, epoch)?;
     match reset {
@@ -141,7 +144,9 @@ async fn write(
     sequence: u64,
     state: Vec<u8>,
 ) -> Result<Vec<u8>, ErrorCode> {
-    let (partition, leader_epoch, owner) = (hosted.log.id(), hosted.leader_epoch, hosted.owner);
+    let partition = hosted.log.id();
+    let leader_epoch = hosted.leader_epoch;
+    let owner = hosted.owner;
     let write = StateWrite { partition, leader_epoch, owner, sequence, state };
     state_writer::write(broker, &hosted.group_id, write).await
 }

@@ -55,7 +55,8 @@ type Partitions = BTreeMap<(String, TopicPartition), Polled>;
 
 /// Runs until the broker is dropped.
 pub(crate) async fn refresh_periodically(broker: Weak<Broker>) {
-    let (mut all, mut unknown) = (Partitions::new(), 0);
+    let mut all = Partitions::new();
+    let mut unknown = 0;
     loop {
         tokio::time::sleep(poll_interval(all.len() + unknown)).await;
         let Some(broker) = broker.upgrade() else { return };
@@ -79,7 +80,8 @@ async fn poll(broker: &Arc<Broker>, mut previous: Partitions) -> (Partitions, us
         known.details.oldest_timestamp.filter(|_| is_unmoved)
     };
     let all = details(broker, &offsets, known_timestamp).await;
-    let (mut partitions, mut unknown) = (Partitions::new(), 0);
+    let mut partitions = Partitions::new();
+    let mut unknown = 0;
     for (offset, details) in offsets.into_iter().zip(all) {
         let (key, Some(summary)) = ((offset.group_id, offset.partition), offset.summary) else { continue };
         let current = details.map(|details| Polled { start_offset: summary.start_offset, details, is_stale: false });

@@ -52,8 +52,10 @@ async fn answer(broker: &Arc<Broker>, queries: Vec<LeaderQuery>) -> Result<Resul
     let cluster_id = broker.image().cluster_id.clone();
     let request = PositionsRequest { cluster_id, leader: broker.node_id, positions: positions.collect() };
     let reports = queries.iter().zip(broker.replicas.find(request).await?).map(|(query, found)| {
-        let (found, log) = (found?, broker.replicas.partition(query.partition).ok_or(ErrorCode::NotLeaderOrFollower)?);
-        let (log_start_offset, end_offset) = (log.log_start_offset(), found.high_watermark);
+        let found = found?;
+        let log = broker.replicas.partition(query.partition).ok_or(ErrorCode::NotLeaderOrFollower)?;
+        let log_start_offset = log.log_start_offset();
+        let end_offset = found.high_watermark;
         Ok(LeaderReport { log_start_offset, end_offset, timestamp: found.timestamp, ..inspect(broker, query)? })
     });
     Ok(reports.collect())

@@ -218,7 +218,8 @@ impl Session {
         total: usize,
     ) -> Result<usize, ErrorCode> {
         let mut partitions = self.partitions.lock();
-        let (before, new) = (partitions.len(), added.iter().filter(|id| !partitions.contains_key(id)).count());
+        let before = partitions.len();
+        let new = added.iter().filter(|id| !partitions.contains_key(id)).count();
         if before + new > MAX_SESSION_PARTITIONS || total + new > MAX_PARTITIONS {
             return Err(ErrorCode::ShareSessionLimitReached);
         }

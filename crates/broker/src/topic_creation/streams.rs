@@ -46,9 +46,12 @@ pub(crate) fn start(
     topics: &[InternalTopic],
     admit: impl Fn(&InternalTopic) -> bool,
 ) -> Vec<String> {
-    let (now, mut attempts) = (Instant::now(), broker.topic_creation.streams.0.lock());
+    let now = Instant::now();
+    let mut attempts = broker.topic_creation.streams.0.lock();
     attempts.retain(|_, attempt| now < attempt.started + FAILURE_LIFETIME);
-    let (mut due, mut failures, mut partitions) = (Vec::new(), Vec::new(), 0);
+    let mut due = Vec::new();
+    let mut failures = Vec::new();
+    let mut partitions = 0;
     for topic in topics {
         let last = attempts.get(&topic.name);
         let failure = last.and_then(|last| last.failure.clone());

@@ -64,7 +64,8 @@ async fn try_complete(
     transaction: &mut PreparedTransaction,
 ) -> Result<(), ErrorCode> {
     let broker = broker.upgrade().ok_or(ErrorCode::CoordinatorNotAvailable)?;
-    let (transactional_id, marker) = (transaction.transactional_id.clone(), transaction.marker);
+    let transactional_id = transaction.transactional_id.clone();
+    let marker = transaction.marker;
     match write_markers(&broker, marker, &mut transaction.partitions).await {
         Err(_) if mutation::is_off("txn-marker-retry") => {}
         written => written?,

@@ -114,7 +114,8 @@ async fn try_answer(broker: &Broker, request: &Verify) -> Result<Results, ErrorC
         partitions.entry(name.clone()).or_default().insert(id.partition);
         named.push((name, id.partition));
     }
-    let (id, producer) = (&request.transactional_id, request.producer);
+    let id = &request.transactional_id;
+    let producer = request.producer;
     let missing = if request.is_v2 {
         broker.transactions.add(id, producer, partitions, true).await.map(|()| Partitions::new())?
     } else {

@@ -393,7 +393,8 @@ async fn list_offsets_returns_log_bounds_and_offsets_by_time() {
         let response =
             connection.call(version, &make!(ListOffsetsRequest { replica_id: -1, topics })).await.expect("an answer");
         let found = &response.topics[0].partitions[0];
-        let (error, offset) = (error_name(found.error_code), found.offset);
+        let error = error_name(found.error_code);
+        let offset = found.offset;
         let line =
             format!("v{version} {timestamp}: {error} {offset} at {} epoch {}", found.timestamp, found.leader_epoch);
         writeln!(story, "{line}").expect("memory");
@@ -435,7 +436,8 @@ fn timestamp_lookups_do_not_block_request_threads() {
             make!(ListOffsetsRequest { replica_id: -1, topics })
         };
         let offset = |response: ListOffsetsResponse| response.topics[0].partitions[0].offset;
-        let (latest, by_time) = (request(-1), request(1001));
+        let latest = request(-1);
+        let by_time = request(1001);
         assert_eq!(connection.call(7, &latest).await.map(offset).expect("an answer"), 3);
         let mut found = std::pin::pin!(connection.call(7, &by_time));
         assert!(tokio::time::timeout(Duration::from_millis(100), &mut found).await.is_err(), "it waits for the disk");
@@ -458,7 +460,8 @@ async fn offset_for_leader_epoch_returns_epoch_end_offsets() {
         let request = make!(OffsetForLeaderEpochRequest { replica_id: -2, topics });
         let response = connection.call(version, &request).await.expect("an answer");
         let found = &response.topics[0].partitions[0];
-        let (error, end) = (error_name(found.error_code), found.end_offset);
+        let error = error_name(found.error_code);
+        let end = found.end_offset;
         writeln!(story, "v{version} {epoch} in {current_epoch}: {error} {} ends at {end}", found.leader_epoch)
             .expect("memory");
     }
@@ -532,15 +535,20 @@ fn describe_metadata(response: &MetadataResponse, address: &str) -> String {
     });
     let topics = response.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|p| {
-            let (error, leader, epoch) = (p.error_code, p.leader_id, p.leader_epoch);
-            let (replicas, isr, offline) = (&p.replica_nodes, &p.isr_nodes, &p.offline_replicas);
+            let error = p.error_code;
+            let leader = p.leader_id;
+            let epoch = p.leader_epoch;
+            let replicas = &p.replica_nodes;
+            let isr = &p.isr_nodes;
+            let offline = &p.offline_replicas;
             format!(" {}:{error}/{leader}@{epoch}{replicas:?}{isr:?}{offline:?}", p.partition_index)
         });
         let name = topic.name.as_deref().unwrap_or("null");
         let id = if topic.topic_id.is_zero() { "" } else { " id" };
         let internal = if topic.is_internal { " internal" } else { "" };
         let operations = topic.topic_authorized_operations;
-        let (error, partitions) = (error_name(topic.error_code), partitions.collect::<String>());
+        let error = error_name(topic.error_code);
+        let partitions = partitions.collect::<String>();
         format!("\n    {name}{id}{internal} {error} ops {operations}{partitions}")
     });
     let cluster = response.cluster_id.as_deref().unwrap_or("null").replace(CLUSTER_ID, "ours");

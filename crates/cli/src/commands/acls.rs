@@ -176,7 +176,8 @@ async fn delete(arguments: Delete, console: &mut Console<'_>) -> Outcome {
         matches = admin.delete_acls(&filters).await.map_err(cannot("delete ACLs"))?;
     }
     let mut failures = Failures::to("delete the ACLs of");
-    let (mut acls, mut unmatched) = (vec![], vec![]);
+    let mut acls = vec![];
+    let mut unmatched = vec![];
     for (filter, matched) in filters.iter().zip(matches) {
         let subject = filter.resource_name.as_deref().or(filter.principal.as_deref()).unwrap_or_default();
         match failures.check(subject, matched) {
@@ -217,8 +218,10 @@ fn report(mut acls: Vec<AclBinding>) -> Report {
     acls.dedup();
     let mut report = Report::new(&["principal", "permission", "operation", "resource_type", "pattern", "name", "host"]);
     for acl in acls {
-        let (permission, operation) = (acl.permission.name(), acl.operation.name());
-        let (resource_type, pattern) = (acl.resource_type.name(), acl.pattern_type.name());
+        let permission = acl.permission.name();
+        let operation = acl.operation.name();
+        let resource_type = acl.resource_type.name();
+        let pattern = acl.pattern_type.name();
         let cells = [&acl.principal, permission, operation, resource_type, pattern, &acl.resource_name, &acl.host];
         report.push(cells.into_iter().map(|cell: &str| json!(cell)).collect());
     }

@@ -228,7 +228,8 @@ async fn take(
     if !matches!(steps[0].stage, Stage::MoreReplicas | Stage::FewerReplicas) {
         return apply::execute(admin, registry, steps).await;
     }
-    let (mut replication, mut planned) = (Replication::read(admin).await?, vec![]);
+    let mut replication = Replication::read(admin).await?;
+    let mut planned = vec![];
     for step in steps {
         if let Change::Replicas { topic, to, .. } = &step.change {
             planned.extend(replication.plan(topic, *to).with_context(|| format!("cannot change topic {topic}"))?);

@@ -151,7 +151,8 @@ fn time(ms: i64) -> Value {
 /// The first item, and as many more as fit a narrow column.
 fn few(items: impl Iterator<Item = String>, mut has_more: bool) -> Value {
     const WIDTH: usize = 30;
-    let (mut shown, mut width) = (vec![], 0);
+    let mut shown = vec![];
+    let mut width = 0;
     for item in items {
         width += item.len() + 1;
         if width > WIDTH && !shown.is_empty() {

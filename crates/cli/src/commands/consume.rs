@@ -206,7 +206,8 @@ async fn partitions(
     consumer: &mut Consumer,
     timer: &ProgressTimer<'_>,
 ) -> anyhow::Result<Vec<TopicPartition>> {
-    let (mut partitions, mut failures) = (vec![], vec![]);
+    let mut partitions = vec![];
+    let mut failures = vec![];
     for topic in &arguments.topics {
         match (timer.request(consumer.partition_count(topic)).await?, arguments.partition) {
             (None, _) => failures.push(format!("topic {topic} does not exist")),

@@ -29,7 +29,8 @@ pub struct DrainArguments {
 
 pub async fn run(arguments: DrainArguments, console: &mut Console<'_>) -> Outcome {
     let DrainArguments { common, brokers, dry_run, at_a_time } = arguments;
-    let (began, leaving) = (Instant::now(), BTreeSet::from_iter(brokers));
+    let began = Instant::now();
+    let leaving = BTreeSet::from_iter(brokers);
     let mut client = Client::new(common.admin(console).await?);
     let limits = limits(&common, at_a_time, began);
     // Plan first, so that an impossible drain fails before anything changes.

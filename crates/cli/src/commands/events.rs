@@ -88,17 +88,21 @@ struct Layout {
 
 pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
     let Arguments { since, until, topic, group, broker, kind: kinds, limit, follow, selection, common } = arguments;
-    let (zone, now_ms, format) = (local_zone(), clock::now().value(), common.output);
+    let zone = local_zone();
+    let now_ms = clock::now().value();
+    let format = common.output;
     let (since_ms, until_ms) = period(since, until, now_ms, &zone)?;
     ensure!(since_ms.zip(until_ms).is_none_or(|(since, until)| since <= until), "--until is before --since");
     ensure!(!follow || !selection.sorts(), "--follow shows events as they happen, and cannot sort them");
     selection.apply(&Report::new(&COLUMNS))?;
     let has_kinds = !kinds.is_empty();
-    let (admin, filter) = (common.admin(console).await?, Filter { since_ms, until_ms, topic, group, broker, kinds });
+    let admin = common.admin(console).await?;
+    let filter = Filter { since_ms, until_ms, topic, group, broker, kinds };
     let mut reader = if format == Format::Table { Reader::new(admin, filter) } else { Reader::verbatim(admin, filter) };
     let timeline = reader.read(limit).await?;
     let kinds = timeline.events.iter().map(|event| event.kind.as_str()).chain(follow.then_some(LONGEST_KIND));
-    let (time_width, kind_width) = (shown(now_ms, &zone).len(), kinds.map(str::len).max().unwrap_or(0));
+    let time_width = shown(now_ms, &zone).len();
+    let kind_width = kinds.map(str::len).max().unwrap_or(0);
     let layout = Layout { format, is_following: follow, selection, zone, time_width, kind_width };
     if format == Format::Table && (follow || !timeline.events.is_empty()) {
         console.line(layout.row("TIME", "NODE", "KIND", "EVENT"))?;
@@ -107,7 +111,8 @@ pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
     if timeline.events.is_empty() && !follow {
         let bound =
             |word, ms: Option<i64>| ms.map_or(String::new(), |ms| format!(" {word} {}", shown(ms, &layout.zone)));
-        let (since, until) = (bound("since", since_ms), bound("until", until_ms));
+        let since = bound("since", since_ms);
+        let until = bound("until", until_ms);
         let hint = if has_kinds { " docs/operate/events.md lists the kinds." } else { "" };
         console.complain(format_args!("No event{since}{until} matches, among those that you may describe.{hint}"))?;
     }
@@ -162,7 +167,8 @@ impl Layout {
         match self.format {
             Format::Table => {
                 for event in events {
-                    let (node, kind) = (event.node.to_string(), printable(&event.kind));
+                    let node = event.node.to_string();
+                    let kind = printable(&event.kind);
                     if event.omitted_before > 0 {
                         let text = format!("({} events like the next one were left out)", event.omitted_before);
                         console.line(self.row("", &node, &kind, &text))?;
@@ -185,7 +191,8 @@ impl Layout {
     }
 
     fn row(&self, time: &str, node: &str, kind: &str, text: &str) -> String {
-        let (time_width, kind_width) = (self.time_width, self.kind_width);
+        let time_width = self.time_width;
+        let kind_width = self.kind_width;
         format!("{time:<time_width$}  {node:>4}  {kind:<kind_width$}  {text}")
     }
 }

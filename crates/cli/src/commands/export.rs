@@ -68,7 +68,9 @@ fn topics(state: &State) -> Result<String, fmt::Error> {
 }
 
 fn configs(state: &State) -> Result<String, fmt::Error> {
-    let (mut text, mut brokers, mut groups) = (String::new(), String::new(), String::new());
+    let mut text = String::new();
+    let mut brokers = String::new();
+    let mut groups = String::new();
     for (resource, configs) in state.configs.iter().filter(|(_, configs)| !configs.own.is_empty()) {
         match resource {
             Resource::Cluster => overrides(&mut text, "  ", "cluster", configs)?,
@@ -144,7 +146,8 @@ fn quotas(state: &State) -> Result<String, fmt::Error> {
 }
 
 fn schemas(state: &State) -> Result<String, fmt::Error> {
-    let (mut text, mut levels) = (String::new(), state.levels.clone());
+    let mut text = String::new();
+    let mut levels = state.levels.clone();
     for version in &state.versions {
         let definition = &version.definition;
         let format = definition.format.to_string().to_ascii_lowercase();

@@ -195,7 +195,9 @@ fn list(groups: &[ListedGroup], readers: &BTreeMap<String, Reader>, lag_columns:
     let mut report = Report::new(&columns);
     for group in groups {
         let text = |text: &str| if text.is_empty() { Value::Null } else { json!(text) };
-        let (state, kind, protocol) = (&group.group_state, &group.group_type, &group.protocol_type);
+        let state = &group.group_state;
+        let kind = &group.group_type;
+        let protocol = &group.protocol_type;
         let mut row = vec![text(&group.group_id), text(state), text(kind), text(protocol)];
         let reader = readers.get(group.group_id.as_str());
         row.extend(lag_columns.iter().map(|(_, value)| reader.map_or(Value::Null, value)));
@@ -281,10 +283,8 @@ mod tests {
             log_end_offset: Some(12),
             ..Row::default()
         };
-        let (lag, outlook) = (
-            Lag { records: Some(7), millis: Some(90_000) },
-            Outlook { missed: Some(0), expiry: Expiry::InMs(10_800_000) },
-        );
+        let lag = Lag { records: Some(7), millis: Some(90_000) };
+        let outlook = Outlook { missed: Some(0), expiry: Expiry::InMs(10_800_000) };
         let rows = [(row(0, Some(5)), lag, outlook), (row(1, None), Lag::default(), Outlook::default())];
         expect![[r#"
             TOPIC  PARTITION  OFFSET  LOG END OFFSET  LAG  CONSUMER  HOST  MISSED  EXPIRES IN  TIME LAG

@@ -95,7 +95,8 @@ struct View {
 }
 
 pub async fn run(Arguments { since, until, view, limit, common }: Arguments, console: &mut Console<'_>) -> Outcome {
-    let (zone, now_ms) = (local_zone(), clock::now().value());
+    let zone = local_zone();
+    let now_ms = clock::now().value();
     let (since_ms, until_ms) = period(since, until, now_ms, &zone)?;
     ensure!(since_ms.zip(until_ms).is_none_or(|(since, until)| since <= until), "--until is before --since");
     ensure!(since_ms <= Some(now_ms), "--since is in the future");
@@ -124,7 +125,8 @@ pub async fn run(Arguments { since, until, view, limit, common }: Arguments, con
         console.text(charts::draw(history.grid, &history.series, limit, &zone))?;
     }
     if history.series.is_empty() {
-        let (since, until) = (shown(since_ms, &zone), shown(until_ms, &zone));
+        let since = shown(since_ms, &zone);
+        let until = shown(until_ms, &zone);
         console.complain(format_args!(
             "Nothing that matches, and that you may describe, was recorded from {since} to {until}."
         ))?;
@@ -173,7 +175,8 @@ fn first_recorded(series: &Series) -> Option<usize> {
 fn report(History { grid, series, .. }: &History) -> Report {
     let mut report = Report::new(&["metric", "subject", "unit", "start_ms", "step_ms", "values"]);
     for Series { metric, subject, unit, values, .. } in series {
-        let (start_ms, step_ms) = (json!(grid.start_ms), json!(grid.step_ms));
+        let start_ms = json!(grid.start_ms);
+        let step_ms = json!(grid.step_ms);
         report.push(vec![json!(metric), json!(subject), json!(unit), start_ms, step_ms, json!(values)]);
     }
     report

@@ -18,7 +18,8 @@ use crate::signals::Signals;
 const RESIZED_AT_A_TIME: u16 = 100;
 
 pub fn limits(common: &Common, at_a_time: u16, began: Instant) -> Limits {
-    let (max_stall, quorum_wait) = (common.limit(), common.quorum_wait());
+    let max_stall = common.limit();
+    let quorum_wait = common.quorum_wait();
     Limits { at_a_time, began, max_stall, quorum_wait, is_quorum_lost: common.has_reported_lost_quorum() }
 }
 

@@ -39,9 +39,11 @@ pub async fn offsets(arguments: OffsetsArguments, console: &mut Console<'_>) -> 
     let mut report = Report::new(&columns).with_alarm(|name, value| name == "error" && !value.is_null());
     let offline = Err(ApiError { code: ErrorCode::LeaderNotAvailable, message: None });
     for partition in partitions.keys() {
-        let (start, end) = (starts.get(partition).unwrap_or(&offline), ends.get(partition).unwrap_or(&offline));
+        let start = starts.get(partition).unwrap_or(&offline);
+        let end = ends.get(partition).unwrap_or(&offline);
         let error = start.as_ref().err().or(end.as_ref().err()).map(|error| error.code.name());
-        let (start, end) = (start.as_ref().ok(), end.as_ref().ok());
+        let start = start.as_ref().ok();
+        let end = end.as_ref().ok();
         let records = start.zip(end).map(|(start, end)| end - start);
         report.push(vec![
             json!(partition.0),

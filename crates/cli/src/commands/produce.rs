@@ -165,8 +165,10 @@ pub async fn run(mut arguments: Produce, console: &mut Console<'_>) -> Outcome {
                 let admitted = target.admit(&record, &producer).await;
                 admitted.map_err(|error| anyhow::anyhow!("{}: {error:#}{resume}", place()))?;
             }
-            let (outcomes, pending) = (outcomes.clone(), watchdog.begin());
-            let (timestamp, has_new_timestamps) = (record.timestamp, Arc::clone(&has_new_timestamps));
+            let outcomes = outcomes.clone();
+            let pending = watchdog.begin();
+            let timestamp = record.timestamp;
+            let has_new_timestamps = Arc::clone(&has_new_timestamps);
             let taken = producer.produce(record, move |outcome| {
                 drop(pending);
                 if outcome.as_ref().is_ok_and(|stored| timestamp.is_some_and(|sent| sent != stored.timestamp)) {

@@ -98,7 +98,8 @@ async fn execute(command: Command, console: &mut Console<'_>) -> Outcome {
     let store = Store::of_user()?;
     match command {
         Command::Create(changes) => {
-            let (name, file) = (&changes.name, store.file(&changes.name)?);
+            let name = &changes.name;
+            let file = store.file(&changes.name)?;
             let given = changes.read(console).await?;
             let _lock = store.lock()?;
             ensure!(!Path::new(&file).exists(), "profile {name} exists; change it with `vltava profile set {name}`");
@@ -160,7 +161,8 @@ fn switch(store: &Store, name: Option<&str>, console: &mut Console<'_>) -> Outco
 }
 
 fn list(store: &Store, output: Format, selection: &Selection, console: &mut Console<'_>) -> Outcome {
-    let (mut report, in_use) = (Report::new(&["name", "in_use", "bootstrap_servers", "file"]), in_use(store)?);
+    let mut report = Report::new(&["name", "in_use", "bootstrap_servers", "file"]);
+    let in_use = in_use(store)?;
     for name in store.names()? {
         let file = store.file(&name)?;
         let settings = read_unresolved(&file);

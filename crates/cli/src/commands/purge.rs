@@ -51,7 +51,8 @@ pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
     }
     let mut report = Report::new(&["topic", "partition", "old_start_offset", "new_start_offset", "deleted", "left"]);
     for (index, change) in partitions {
-        let (deleted, left) = (change.new - change.start, change.end - change.new);
+        let deleted = change.new - change.start;
+        let left = change.end - change.new;
         report.push(vec![
             json!(topic),
             json!(index),

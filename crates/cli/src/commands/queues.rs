@@ -102,8 +102,8 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
             Ok(console.complain(format_args!("created queue {name}"))?)
         }
         Command::Configure { queue: Queue { common, name }, settings } => {
-            let (mut admin, mut report) =
-                (common.admin(console).await?, Report::new(&["name", "value"]).with_text(value_text));
+            let mut admin = common.admin(console).await?;
+            let mut report = Report::new(&["name", "value"]).with_text(value_text);
             queues::configure(&mut admin, &name, settings.into(), console).await?;
             for (name, value) in queues::settings(&mut admin, &name).await? {
                 report.push(vec![json!(name), json!(value)]);
@@ -116,7 +116,8 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
             common.show(&options.run(&mut admin, &name, &common, console).await?, console)
         }
         Command::Delete { common, queues } => {
-            let (mut admin, mut failures) = (common.admin(console).await?, Failures::to("delete"));
+            let mut admin = common.admin(console).await?;
+            let mut failures = Failures::to("delete");
             let changes = Vec::from_iter(queues.iter().cloned().map(Change::DeleteGroup));
             if !common.announce(&changes, &mut admin, console).await? {
                 return Ok(());

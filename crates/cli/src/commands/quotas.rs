@@ -76,7 +76,8 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
             alter(&mut common.admin(console).await?, &entity.parts(), &changes, &common, console).await
         }
         Command::Unset { mut quotas, entity, common } => {
-            let (mut admin, entity) = (common.admin(console).await?, entity.parts());
+            let mut admin = common.admin(console).await?;
+            let entity = entity.parts();
             let current = all(&mut admin).await?.remove(&entity).unwrap_or_default();
             ensure!(!current.is_empty(), "this entity has no quotas; see `vltava quotas list`");
             let unset: Vec<&str> =

@@ -35,7 +35,8 @@ pub async fn run(arguments: RebalanceArguments, console: &mut Console<'_>) -> Ou
     let began = Instant::now();
     let mut client = Client::new(common.admin(console).await?);
     let limits = moves::limits(&common, at_a_time, began);
-    let (excluded, bytes_per_second) = (exclude.clone(), throttle.unsigned_abs());
+    let excluded = exclude.clone();
+    let bytes_per_second = throttle.unsigned_abs();
     let goal = Goal::Rebalance(messages::Rebalance { excluded, bytes_per_second, max_moves: at_a_time });
     if let Some(mut task) = moves::plan_in_controller(&mut client, goal, limits, dry_run, console).await? {
         if dry_run {

@@ -73,9 +73,11 @@ impl Registry {
         // This also selects a broker that answers.
         admin.check_quorum(common.quorum_wait()).await;
         let cluster = admin.describe_cluster(false).await.context("cannot look for the schema registry")?;
-        let (mut urls, mut guesses) = (Vec::new(), Vec::new());
+        let mut urls = Vec::new();
+        let mut guesses = Vec::new();
         let questions = cluster.brokers.iter().map(|broker| {
-            let (mut admin, resource) = (target.client(), [(ConfigResourceType::Broker, broker.broker_id.to_string())]);
+            let mut admin = target.client();
+            let resource = [(ConfigResourceType::Broker, broker.broker_id.to_string())];
             let described = async move {
                 admin.reach_any(GRACE_PERIOD).await.ok()?;
                 admin.describe_configs(Some(broker.broker_id), &resource).await.ok()

@@ -76,7 +76,8 @@ impl Report {
     }
 
     fn text_of(&self, row: &[Value], column: usize) -> String {
-        let (name, value) = (self.columns[column], &row[column]);
+        let name = self.columns[column];
+        let value = &row[column];
         let with_unit = || Some(unit(name)?.show(value.as_u64()?));
         (self.text)(name, row).or_else(with_unit).unwrap_or_else(|| cell(value))
     }

@@ -73,10 +73,12 @@ pub async fn run(
         let send = async {
             for record in records {
                 let Record { offset, timestamp, key, value, headers } = record?;
-                let (topic, timestamp) = (topic.to_owned(), (timestamp.0 >= 0).then_some(timestamp));
+                let topic = topic.to_owned();
+                let timestamp = (timestamp.0 >= 0).then_some(timestamp);
                 let record = ProducerRecord { topic, partition: Some(partition), timestamp, key, value, headers };
                 let place = move || format!("cannot write the record from offset {offset}");
-                let (outcomes, pending) = (outcomes.clone(), watchdog.begin());
+                let outcomes = outcomes.clone();
+                let pending = watchdog.begin();
                 let taken = producer.produce(record, move |outcome| {
                     drop(pending);
                     let _ = outcomes.send(outcome.map(drop).with_context(place));

@@ -163,7 +163,8 @@ async fn list(List { subject, deleted, selection, connection }: List, console: &
         |(subject, version): (String, Version)| async move { schemas::find(client, &subject, version, deleted).await };
     let mut versions = stream::iter(wanted).map(fetch).buffered(CONCURRENT_REQUESTS);
     let columns = [COLUMNS, deleted.then_some("deleted").as_slice()].concat();
-    let (mut report, mut denials) = (Report::new(&columns), Vec::new());
+    let mut report = Report::new(&columns);
+    let mut denials = Vec::new();
     while let Some(outcome) = versions.next().await {
         match outcome {
             // It was deleted after it was listed.

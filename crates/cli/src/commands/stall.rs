@@ -78,7 +78,8 @@ impl Transfer<'_> {
     }
 
     pub fn error(&self, waited: Duration, cause: &str) -> anyhow::Error {
-        let (topic, seconds) = (some_of(self.topics), waited.as_secs());
+        let topic = some_of(self.topics);
+        let seconds = waited.as_secs();
         let problem = match self.is_write {
             true => format!(
                 "cannot write to {topic}: no acknowledgement for {seconds} s (unacknowledged records may be written)"

@@ -115,7 +115,9 @@ pub async fn print(admin: &mut Admin, console: &mut Console<'_>) -> Result<(), F
     let cluster = admin.describe_cluster(false).await.map_err(|error| Failure::Message(java_text(&error)))?;
     for broker in cluster.brokers {
         let rack = broker.rack.as_ref().map_or("null", |rack| rack.as_str());
-        let (id, host, port) = (broker.broker_id, &broker.host, broker.port);
+        let id = broker.broker_id;
+        let host = &broker.host;
+        let port = broker.port;
         console.text(format_args!("{host}:{port} (id: {id} rack: {rack} isFenced: {}) -> ", broker.is_fenced))?;
         match admin.api_versions(id).await {
             Ok(answer) => console.line(paragraph(&answer.api_keys))?,
@@ -131,7 +133,9 @@ fn paragraph(supported: &[ApiVersion]) -> String {
         lines.insert(*key, format!("{name}({key}): UNSUPPORTED"));
     }
     for api in supported {
-        let (key, min, max) = (api.api_key, api.min_version, api.max_version);
+        let key = api.api_key;
+        let min = api.min_version;
+        let max = api.max_version;
         let range = if min == max { min.to_string() } else { format!("{min} to {max}") };
         let line = match APIS.iter().find(|(known, ..)| *known == key) {
             None => format!("UNKNOWN({key}): {range}"),

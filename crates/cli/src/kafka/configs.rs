@@ -214,7 +214,9 @@ fn lines(entries: &[DescribeConfigsResourceResult], source: Option<i8>) -> Strin
             .iter()
             .map(|synonym| format!("{}:{}={}", source_name(synonym.source), synonym.name, shown(&synonym.value)));
         let synonyms = synonyms.collect::<Vec<_>>().join(", ");
-        let (name, value, is_sensitive) = (&entry.name, shown(&entry.value), entry.is_sensitive);
+        let name = &entry.name;
+        let value = shown(&entry.value);
+        let is_sensitive = entry.is_sensitive;
         let _ = writeln!(text, "  {name}={value} sensitive={is_sensitive} synonyms={{{synonyms}}}");
     }
     text

@@ -231,7 +231,8 @@ async fn format(
 }
 
 fn source(options: &Options) -> Result<Source, Failure> {
-    let (topic, include) = (options.value("topic")?, options.value("include")?);
+    let topic = options.value("topic")?;
+    let include = options.value("include")?;
     let partition: Option<i32> = options.number("partition")?;
     if options.has("offset") && partition.is_none() {
         return Err(options.usage("The partition is required when offset is specified."));
@@ -353,7 +354,8 @@ mod tests {
 
     fn check(line: &str, expected: &Expect) {
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        let (mut out, mut err) = (vec![], vec![]);
+        let mut out = vec![];
+        let mut err = vec![];
         let mut console = Console::into_buffers(&mut out, &mut err);
         let text = Options::parse(OPTIONS, &words).and_then(|options| {
             let source = source(&options)?;

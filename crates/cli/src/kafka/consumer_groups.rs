@@ -212,7 +212,8 @@ async fn list(
     console: &mut Console<'_>,
 ) -> Result<(), GroupError> {
     let groups = consumer_groups(admin, states, types).await?;
-    let (with_type, with_state) = (options.has("type"), options.has("state"));
+    let with_type = options.has("type");
+    let with_state = options.has("state");
     if with_type || with_state {
         return Ok(console.text(text::list(&groups, with_type, with_state))?);
     }

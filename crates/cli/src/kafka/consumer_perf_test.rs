@@ -101,7 +101,8 @@ async fn measure(options: Options, console: &mut Console<'_>) -> Result<(Consume
             console.line(format_args!("{}, 0, {row}", date_time(clock::now().0)))?;
         }
     }
-    let (ended_at, elapsed_ms) = (clock::now(), millis(started.elapsed()));
+    let ended_at = clock::now();
+    let elapsed_ms = millis(started.elapsed());
     let rebalance_ms = rebalance_ms(&consumer);
     if !is_detailed {
         let row = figures.row(&ConsumerFigures::default(), elapsed_ms, rebalance_ms);

@@ -58,7 +58,8 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     if !["1", "all"].contains(&acks) {
         return Err(options.usage("Invalid value for --producer-acks. Please use '1' or 'all'."));
     }
-    let (count, record) = (at_least(&options, "num-records", 1)?, record(&options)?);
+    let count = at_least(&options, "num-records", 1)?;
+    let record = record(&options)?;
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     let settings = |own: &[(&str, &str)]| {
         let mut settings = read(&options, &["command-config"], &[])?;
@@ -106,7 +107,8 @@ fn with_names(arguments: &[String], console: &mut Console<'_>) -> Result<Vec<Str
         return Ok(arguments.to_vec());
     }
     if !(REQUIRED.len()..=REQUIRED.len() + 1).contains(&arguments.len()) {
-        let (given, usage) = (arguments.len(), REQUIRED.join(" "));
+        let given = arguments.len();
+        let usage = REQUIRED.join(" ");
         return Err(failed(format!(
             "Expected 5 or 6 positional arguments, but got {given}. Usage: {usage} [command-config]"
         )));
@@ -188,7 +190,8 @@ impl Latencies {
     fn summary(&self) -> String {
         let average = self.total.as_secs_f64() * 1e3 / self.count as f64;
         let [p50, p99, p999] = [500, 990, 999].map(|per_mille| {
-            let (rank, mut seen) = (self.count * per_mille / 1000, 0);
+            let rank = self.count * per_mille / 1000;
+            let mut seen = 0;
             let reached = self.histogram.iter().find(|(_, count)| {
                 seen += **count;
                 seen > rank

@@ -87,7 +87,8 @@ fn level_name(feature: &str, level: i16) -> String {
 }
 
 async fn update(parsed: &Parsed, console: &mut Console<'_>) -> Result<(), Failure> {
-    let (verb, is_dry_run) = (parsed.command, parsed.has(DRY_RUN.name));
+    let verb = parsed.command;
+    let is_dry_run = parsed.has(DRY_RUN.name);
     let levels = requested_levels(parsed).map_err(Failure::Message)?;
     let upgrade_type = match (verb, parsed.has(UNSAFE.name)) {
         ("upgrade", _) => UpgradeType::Upgrade,

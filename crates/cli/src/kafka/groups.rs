@@ -45,7 +45,8 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     let width = cells.map(|cell| cell.chars().count()).fold(20, usize::max);
     console.line(format_args!("{:width$} {:width$} {:width$}", "GROUP", "TYPE", "PROTOCOL"))?;
     for group in &groups {
-        let (name, protocol) = (group.group_id.as_str(), group.protocol_type.as_str());
+        let name = group.group_id.as_str();
+        let protocol = group.protocol_type.as_str();
         console.line(format_args!("{name:width$} {:width$} {protocol:width$} ", type_name(group)))?;
     }
     Ok(0)

@@ -79,7 +79,9 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
 
 /// What was elected, and how many partitions failed.
 fn summary(outcomes: &ByPartition<()>, election: &str) -> (String, usize) {
-    let (mut elected, mut unneeded, mut failed) = (vec![], vec![], vec![]);
+    let mut elected = vec![];
+    let mut unneeded = vec![];
+    let mut failed = vec![];
     for ((topic, index), outcome) in outcomes {
         let name = format!("{topic}-{index}");
         match outcome {

@@ -66,7 +66,8 @@ fn document(brokers: &[(i32, Vec<DescribeLogDirsResult>)], topics: &BTreeSet<Str
         for topic in directory.topics.iter().filter(|topic| topics.is_empty() || topics.contains(topic.name.as_str())) {
             for partition in &topic.partitions {
                 let name = json!(format!("{}-{}", topic.name, partition.partition_index));
-                let (size, lag) = (partition.partition_size, partition.offset_lag);
+                let size = partition.partition_size;
+                let lag = partition.offset_lag;
                 let is_future = partition.is_future_key;
                 found.push(format!(
                     "{{\"partition\":{name},\"size\":{size},\"offsetLag\":{lag},\"isFuture\":{is_future}}}"
@@ -77,7 +78,8 @@ fn document(brokers: &[(i32, Vec<DescribeLogDirsResult>)], topics: &BTreeSet<Str
     };
     let directory = |directory: &DescribeLogDirsResult| {
         let error = ApiError::check(directory.error_code, None).err().map(|error| exceptions::class(&error));
-        let (partitions, error) = (partitions(directory), json!(error));
+        let partitions = partitions(directory);
+        let error = json!(error);
         format!("{{\"partitions\":[{partitions}],\"error\":{error},\"logDir\":{}}}", json!(directory.log_dir.as_str()))
     };
     let broker = |(id, directories): &(i32, Vec<DescribeLogDirsResult>)| {

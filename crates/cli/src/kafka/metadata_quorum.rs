@@ -64,7 +64,8 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
             _ => controllers::remove(&parsed, &connection, console).await,
         };
     }
-    let (is_status, is_replication) = (parsed.has("--status"), parsed.has("--replication"));
+    let is_status = parsed.has("--status");
+    let is_replication = parsed.has("--replication");
     match (is_status, is_replication) {
         (true, true) => {
             return refuse("Only one of --status or --replication should be specified with describe sub-command");

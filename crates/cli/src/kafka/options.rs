@@ -197,7 +197,8 @@ impl Options {
         const RIGHT: usize = 39;
         let mut text = format!("{:<LEFT$} {}\n{:<LEFT$} {}\n", "Option", "Description", "------", "-----------");
         for (left, right) in rows {
-            let (left, right) = (wrap(&left, LEFT), wrap(right, RIGHT));
+            let left = wrap(&left, LEFT);
+            let right = wrap(right, RIGHT);
             for line in 0..left.len().max(right.len()) {
                 let cell = |lines: &[String]| lines.get(line).cloned().unwrap_or_default();
                 let row = format!("{:<LEFT$} {}", cell(&left), cell(&right));

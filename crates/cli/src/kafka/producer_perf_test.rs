@@ -116,7 +116,8 @@ async fn measure(
     let mut steady = None;
     let (reports, mut arrived) = mpsc::unbounded_channel::<Report>();
     let mut random = 0_u64;
-    let (mut sent, mut counted) = (0_u64, 0_u64);
+    let mut sent = 0_u64;
+    let mut counted = 0_u64;
     let mut count = |report: Report, console: &mut Console<'_>| -> Result<(), Failure> {
         let (bytes, latency_ms, outcome) = report;
         counted += 1;
@@ -153,7 +154,9 @@ async fn measure(
             }
             Payload::Monotonic => Bytes::from(sent.to_string()),
         };
-        let (bytes, begun, reports) = (value.len() as u64, Instant::now(), reports.clone());
+        let bytes = value.len() as u64;
+        let begun = Instant::now();
+        let reports = reports.clone();
         let record = ProducerRecord { topic: topic.clone(), value: Some(value), ..ProducerRecord::default() };
         let pending = watchdog.begin();
         let sending = producer.produce(record, move |outcome| {

@@ -75,7 +75,8 @@ impl StartRequest {
 /// Stops this program's nodes on this machine: all, or those that the options select.
 pub fn stop(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
     let value = |name: &str| arguments.iter().find_map(|argument| argument.strip_prefix(name)?.strip_prefix('='));
-    let (node_id, roles) = (value("--node-id"), value("--process-role"));
+    let node_id = value("--node-id");
+    let roles = value("--process-role");
     if node_id.is_some() && roles.is_some() {
         console.line("When both node-id and process-role are provided, the value for node-id will take precedence")?;
     }

@@ -93,7 +93,8 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
             console.line(line)?;
         }
     }
-    let (mut total, mut metrics) = (start, Vec::new());
+    let mut total = start;
+    let mut metrics = Vec::new();
     for ((number, client_id), outcome) in (1..).zip(client_ids).zip(tasks.await) {
         let (sample, warning) = outcome.map_err(failed)??;
         warning.map(|warning| console.complain(warning)).transpose()?;
@@ -121,7 +122,9 @@ impl Run {
         number: usize,
         mut consumer: ShareConsumer,
     ) -> Result<(Sample, Option<String>), Failure> {
-        let (mut sample, mut reported, mut last_record) = (self.start, self.start, Instant::now());
+        let mut sample = self.start;
+        let mut reported = self.start;
+        let mut last_record = Instant::now();
         while self.records.load(Relaxed) < self.limits.wanted && last_record.elapsed() <= self.limits.timeout {
             let records = consumer.poll(POLL_TIMEOUT).await.map_err(failed)?;
             sample.time_ms = clock::now().0;
@@ -165,12 +168,15 @@ impl Sample {
     }
 
     fn row_since(self, before: Self) -> String {
-        let (start, end, elapsed_ms) =
-            (date_time(before.time_ms), date_time(self.time_ms), self.time_ms - before.time_ms);
+        let start = date_time(before.time_ms);
+        let end = date_time(self.time_ms);
+        let elapsed_ms = self.time_ms - before.time_ms;
         let megabytes = |bytes: u64| bytes as f64 / f64::from(1 << 20);
         let seconds = elapsed_ms.max(1) as f64 / 1000.0;
-        let (size, size_rate) = (megabytes(self.bytes), megabytes(self.bytes - before.bytes) / seconds);
-        let (records, record_rate) = (self.records, (self.records - before.records) as f64 / seconds);
+        let size = megabytes(self.bytes);
+        let size_rate = megabytes(self.bytes - before.bytes) / seconds;
+        let records = self.records;
+        let record_rate = (self.records - before.records) as f64 / seconds;
         format!("{start}, {end}, {size:.4}, {size_rate:.4}, {record_rate:.4}, {records}, {elapsed_ms}")
     }
 }

@@ -65,7 +65,8 @@ async fn describe(
     admin: &mut Admin,
     console: &mut Console<'_>,
 ) -> Outcome {
-    let (is_verbose, mut output) = (options.has("verbose"), String::new());
+    let is_verbose = options.has("verbose");
+    let mut output = String::new();
     for name in names {
         admin.restart_time_limit();
         let (coordinator, group) = admin.describe_share_group(name).await?;
@@ -85,7 +86,8 @@ async fn describe(
 
 async fn delete(groups: &BTreeSet<String>, admin: &mut Admin, console: &mut Console<'_>) -> Outcome {
     let listed = admin.list_share_groups().await?;
-    let (mut deleted, mut failed) = (vec![], vec![]);
+    let mut deleted = vec![];
+    let mut failed = vec![];
     for group in groups {
         let outcome = match listed.iter().find(|listed| listed.group_id.as_str() == group) {
             None => Err(format!("java.lang.IllegalArgumentException: Group '{group}' is not a share group.")),

@@ -126,7 +126,8 @@ mod tests {
 
     fn output(line: &str) -> Result<String, String> {
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        let (mut out, mut err) = (vec![], vec![]);
+        let mut out = vec![];
+        let mut err = vec![];
         let outcome = run(&words, &mut Console::into_buffers(&mut out, &mut err));
         outcome.map_err(|failure| failure.to_string())?;
         Ok(String::from_utf8(out).expect("text"))
@@ -134,7 +135,8 @@ mod tests {
 
     #[test]
     fn ids_are_random_and_do_not_look_like_options() {
-        let (one, other) = (output("random-uuid").expect("an id"), output("random-uuid").expect("an id"));
+        let one = output("random-uuid").expect("an id");
+        let other = output("random-uuid").expect("an id");
         assert_ne!(one, other);
         assert_eq!(one.trim_end().len(), 22);
     }

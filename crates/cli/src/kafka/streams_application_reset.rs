@@ -40,7 +40,9 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     options.conflict("command-config", &["config-file"])?;
     let id = options.value("application-id")?.unwrap_or_default();
     let list = |name| options.values(name).flat_map(|list| list.split(',')).map(str::to_owned).collect::<Vec<_>>();
-    let (inputs, chosen, to) = (list("input-topics"), list("internal-topics"), place(&options)?);
+    let inputs = list("input-topics");
+    let chosen = list("internal-topics");
+    let to = place(&options)?;
     let bootstrap = options.value("bootstrap-server")?.map_or_else(local_cluster::default_bootstrap, str::to_owned);
     let target = Target::new(&bootstrap, options.value("command-config")?.or(options.value("config-file")?))?;
     let mut admin = reach(&target, console).await?;

@@ -92,7 +92,9 @@ async fn describe(options: &Options, name: &str, admin: &mut Admin, console: &mu
 }
 
 async fn delete(options: &Options, groups: &BTreeSet<String>, admin: &mut Admin, console: &mut Console<'_>) -> Outcome {
-    let (mut deleted, mut failed, mut topics) = (vec![], vec![], BTreeMap::new());
+    let mut deleted = vec![];
+    let mut failed = vec![];
+    let mut topics = BTreeMap::new();
     for name in groups {
         let Some((_, group)) = if_found(admin.describe_streams_group(name).await)? else {
             let cause = format!("Group '{name}' does not exist or is not a streams group.");

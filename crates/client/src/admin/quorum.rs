@@ -75,7 +75,8 @@ fn state(response: &DescribeQuorumResponse) -> QuorumState {
 /// A leader may outlive its majority. A newly elected leader has had no contact with any voter yet, which does not
 /// count as a lost majority.
 fn has_lost_majority(quorum: &PartitionData) -> bool {
-    let (voters, silent) = (&quorum.current_voters, silent_voters(quorum));
+    let voters = &quorum.current_voters;
+    let silent = silent_voters(quorum);
     let has_fallen_silent =
         voters.iter().any(|voter| voter.last_fetch_timestamp >= 0 && silent.contains(&voter.replica_id));
     has_fallen_silent && silent.len() * 2 >= voters.len()

@@ -83,7 +83,8 @@ impl Decoder {
     pub(crate) fn decode(&mut self) -> Result<Decoded, RecordError> {
         let bytes = std::mem::take(&mut self.bytes);
         let mut decoded = Decoded::default();
-        let (mut position, mut payload_bytes) = (0, 0);
+        let mut position = 0;
+        let mut payload_bytes = 0;
         for view in batch::batches(&bytes) {
             let Ok(view) = view else { break };
             if decoded.records.len() >= RECORDS_PER_STEP || payload_bytes >= BYTES_PER_STEP {

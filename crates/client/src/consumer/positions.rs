@@ -675,7 +675,8 @@ mod tests {
 
     #[test]
     fn a_read_replica_lasts_until_it_fails_expires_or_leaves_the_isr_or_the_leader_changes() {
-        let (view, until) = (led_by(1, 0), Instant::now());
+        let view = led_by(1, 0);
+        let until = Instant::now();
         let source_after = |view_after: &ClusterView, event: &dyn Fn(&mut Positions, &PartitionRequest)| {
             let mut positions = Positions::new(OffsetReset::Latest);
             positions.assign([(partition(), Start::Offset(Offset(3)))]);

@@ -229,7 +229,8 @@ impl Consumer {
             requested.iter().for_each(|requested| self.positions.on_throttled(requested));
             return Ok(());
         }
-        let (mut outcome, now) = (Ok(()), Instant::now());
+        let mut outcome = Ok(());
+        let now = Instant::now();
         for topic in response.responses {
             let name: Arc<str> = topic.topic.as_str().into();
             for data in topic.partitions {
@@ -266,7 +267,8 @@ impl Consumer {
             return self.handle_partition_outcome(&requested.partition, Err(error));
         }
         if is_diverging {
-            let (epoch, end_offset) = (data.diverging_epoch.epoch, data.diverging_epoch.end_offset);
+            let epoch = data.diverging_epoch.epoch;
+            let end_offset = data.diverging_epoch.end_offset;
             let outcome = self.positions.on_diverged(requested, LeaderEpoch(epoch), Offset(end_offset));
             return self.handle_partition_outcome(&requested.partition, outcome);
         }

@@ -55,7 +55,9 @@ impl Consumer {
 
 impl fmt::Display for PositionReset {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (partition, from, to) = (&self.partition, self.from.0, self.to.0);
+        let partition = &self.partition;
+        let from = self.from.0;
+        let to = self.to.0;
         match self.cause {
             ResetCause::OutOfRange => {
                 write!(formatter, "offset {from} of {partition} is out of range; the consumer continues at offset {to}")

@@ -35,7 +35,8 @@ fn consumer(reset: OffsetReset, start: Start) -> Consumer {
 fn fetch(consumer: &mut Consumer, log: &[i32]) -> Result<(), ConsumeError> {
     let requested = consumer.positions.take_fetches(&consumer.view, |_| true).0.remove(&1).unwrap();
     let request = consumer.fetch_request(&requested);
-    let (offset, last_epoch) = (requested[0].offset.0 as usize, request.topics[0].partitions[0].last_fetched_epoch);
+    let offset = requested[0].offset.0 as usize;
+    let last_epoch = request.topics[0].partitions[0].last_fetched_epoch;
     let end = log.partition_point(|epoch| *epoch <= last_epoch);
     let epoch = end.checked_sub(1).map_or(last_epoch, |last| log[last]);
     let mut data = make!(PartitionData { high_watermark: log.len() as i64 });
@@ -89,7 +90,8 @@ fn after_any_truncation_the_consumer_continues_where_the_logs_diverge() {
     let warnings = Arc::new(Warnings::default());
     let _subscriber = tracing::subscriber::set_default(Arc::clone(&warnings));
     for case in 0..3 * 5_usize.pow(3) {
-        let (mut old, mut new) = (vec![0; 3], vec![0; 1 + case % 3]);
+        let mut old = vec![0; 3];
+        let mut new = vec![0; 1 + case % 3];
         for epoch in 1..=3 {
             let choice = case / 3 / 5_usize.pow(epoch - 1) % 5;
             if choice < 3 { &mut old } else { &mut new }.extend(vec![epoch as i32; [0, 1, 2, 1, 2][choice]]);

@@ -400,7 +400,9 @@ impl<T> PartitionQueue<T> {
         let (first, second) = records.split_at(middle);
         let mut tokens = std::mem::take(&mut batch.waiting);
         let second_tokens = tokens.split_off(middle);
-        let (created, base_sequence, attempts) = (batch.created, batch.base_sequence, batch.attempts);
+        let created = batch.created;
+        let base_sequence = batch.base_sequence;
+        let attempts = batch.attempts;
         let may_be_written = batch.may_be_written;
         let half = |records: &[batch::Record], waiting: Vec<T>, base_sequence: i32| {
             let mut builder = empty_batch(rules, self.is_transactional);

@@ -84,7 +84,8 @@ impl TransactionalProducer {
     ) -> Result<(), TransactionError> {
         self.begin_write()?;
         let admitted = self.producer.admit(record).await.map_err(|error| self.state.require_abort(error))?;
-        let (topic, partition) = (admitted.record.topic.as_str(), admitted.partition);
+        let topic = admitted.record.topic.as_str();
+        let partition = admitted.partition;
         if self.version() == TransactionVersion::V1 && self.added.insert(TopicPartition::new(topic, partition)) {
             self.coordinators.add_partition(topic, partition).await.map_err(|error| self.state.require_abort(error))?;
         }

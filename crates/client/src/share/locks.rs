@@ -63,7 +63,8 @@ impl Locks {
         acquired.sort_by_key(|range| range.first_offset);
         let Some(from) = acquired.first().map(|range| Offset(range.first_offset)) else { return };
         // The leader does not acquire aborted records for a group that reads committed ones.
-        let (topic, isolation) = (Arc::from(self.name.topic.as_str()), IsolationLevel::ReadUncommitted);
+        let topic = Arc::from(self.name.topic.as_str());
+        let isolation = IsolationLevel::ReadUncommitted;
         let decoder = Decoder::new(&topic, self.name.partition, batches, from, isolation, Vec::new());
         self.fetched.push_back(Fetched {
             acquired: acquired.into(),
@@ -116,7 +117,8 @@ impl Locks {
     pub fn take_unsent(&mut self, renews_fetched: bool) -> Vec<Run> {
         let mut unsent = std::mem::take(&mut self.unsent);
         for range in self.fetched.iter().filter(|_| renews_fetched).flat_map(|fetched| &fetched.acquired) {
-            let (first, last) = (range.first_offset, range.last_offset);
+            let first = range.first_offset;
+            let last = range.last_offset;
             if unsent.range(first..=last.max(first)).next().is_none() {
                 unsent.insert(first, Run { first, last, kind: AcknowledgeType::Renew, requested: None });
             }
@@ -180,7 +182,8 @@ impl Fetched {
 
     fn acknowledge_below(&mut self, end: i64, kind: AcknowledgeType, unsent: &mut BTreeMap<i64, Run>) {
         while let Some(range) = self.acquired.front().filter(|range| range.first_offset < end) {
-            let (first, last) = (range.first_offset, range.last_offset.min(end - 1));
+            let first = range.first_offset;
+            let last = range.last_offset.min(end - 1);
             unsent.insert(first, Run { first, last, kind, requested: None });
             self.remove_through(last);
         }
@@ -218,7 +221,8 @@ mod tests {
     }
 
     fn fetch(batches: Vec<u8>, acquired: &[(i64, i64)]) -> (Locks, Instant) {
-        let (mut locks, now) = (Locks::new(TopicPartition::new("jobs", 0)), Instant::now());
+        let mut locks = Locks::new(TopicPartition::new("jobs", 0));
+        let now = Instant::now();
         let range = |&(first_offset, last_offset): &(i64, i64)| make!(AcquiredRecords { first_offset, last_offset });
         locks.on_fetched(batches.into(), acquired.iter().map(range).collect(), now + LOCK);
         (locks, now)

@@ -83,7 +83,9 @@ impl Membership {
 
     async fn send_heartbeats(&self) -> Result<(), AdminError> {
         let backoff = self.config.retry_backoff.max(Duration::from_millis(1));
-        let (mut epoch, mut known_topics, mut heartbeats) = (JOIN_EPOCH, None, 0_u32);
+        let mut epoch = JOIN_EPOCH;
+        let mut known_topics = None;
+        let mut heartbeats = 0_u32;
         while self.is_polled() {
             let topics = self.state.lock().topics.clone();
             // A request with topics gets the assignment even if that is unchanged, which repairs a lost response.

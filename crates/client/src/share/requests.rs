@@ -46,7 +46,8 @@ impl ShareConsumer {
     pub(super) fn leaders(&self) -> (BTreeMap<i32, Partitions>, bool) {
         let state = self.membership.state.lock();
         let topics: BTreeMap<_, _> = self.view.topics().map(|(name, topic)| (topic.id, name)).collect();
-        let (mut leaders, mut is_complete) = (BTreeMap::<i32, Partitions>::new(), true);
+        let mut leaders = BTreeMap::<i32, Partitions>::new();
+        let mut is_complete = true;
         for &(topic_id, index) in state.assignment.iter().flatten() {
             match topics.get(&topic_id).and_then(|name| Some((*name, self.view.leader(name, index)?))) {
                 Some((name, leader)) if state.topics.iter().any(|topic| topic == name) => {
@@ -60,7 +61,8 @@ impl ShareConsumer {
     }
 
     pub(super) fn refresh_metadata(&mut self) {
-        let (now, schedule) = (Instant::now(), &mut self.schedule);
+        let now = Instant::now();
+        let schedule = &mut self.schedule;
         let is_overdue = self.sessions.values().any(|session| session.due_at.is_some_and(|due| due < now));
         let interval = if schedule.wants_metadata { self.config.retry_backoff } else { OVERDUE_AFTER / 2 };
         let is_early = schedule.metadata_requested_at.is_some_and(|at| now - at < interval);
@@ -69,7 +71,8 @@ impl ShareConsumer {
         }
         (schedule.wants_metadata, schedule.is_metadata_in_flight) = (false, true);
         schedule.metadata_requested_at = Some(now);
-        let (network, topics) = (self.network.clone(), self.membership.state.lock().topics.clone());
+        let network = self.network.clone();
+        let topics = self.membership.state.lock().topics.clone();
         let creates = self.config.allow_auto_create_topics;
         network.ask_another();
         self.in_flight
@@ -88,7 +91,8 @@ impl ShareConsumer {
     }
 
     pub(super) fn start_fetches(&mut self, max_records: usize) {
-        let (now, (mut leaders, is_complete)) = (Instant::now(), self.leaders());
+        let now = Instant::now();
+        let (mut leaders, is_complete) = self.leaders();
         self.schedule.wants_metadata |= !is_complete;
         self.end_unused_sessions(&leaders);
         let leader_count = leaders.len();
@@ -142,7 +146,8 @@ impl ShareConsumer {
 
     fn start_fetch(&mut self, broker: i32, partitions: &Partitions, max_records: usize, wait: Duration) {
         let session = self.sessions.entry(broker).or_insert_with(|| Session::new(random::u64()));
-        let (mut request, config) = (session.fetch_request(partitions), &self.config);
+        let mut request = session.fetch_request(partitions);
+        let config = &self.config;
         request.group_id = Some(config.group_id.as_str().into());
         request.member_id = Some(self.membership.member_id.as_str().into());
         request.max_wait_ms = wire_millis(wait);

@@ -39,7 +39,8 @@ pub(super) enum Token {
 
 impl DateFormat {
     pub fn new(pattern: &str) -> anyhow::Result<Self> {
-        let (mut tokens, mut is_quoted) = (Vec::new(), false);
+        let mut tokens = Vec::new();
+        let mut is_quoted = false;
         let mut characters = pattern.chars().peekable();
         while let Some(character) = characters.next() {
             if character == '\'' && characters.next_if_eq(&'\'').is_none() {
@@ -92,7 +93,8 @@ impl DateFormat {
 
     /// `nanos` are those within the millisecond.
     pub fn format_with_nanos(&self, millis: i64, nanos: i64) -> anyhow::Result<String> {
-        let (time, mut out) = (super::civil(millis)?, String::new());
+        let time = super::civil(millis)?;
+        let mut out = String::new();
         for (index, token) in self.tokens.iter().enumerate() {
             if let Some(digits) = self.fraction_digits(index) {
                 let fraction = format!("{:03}{nanos:06}", time.millisecond());
@@ -139,7 +141,8 @@ fn word(time: DateTime, letter: char, count: usize) -> Option<&'static str> {
 }
 
 fn number(time: DateTime, letter: char) -> i16 {
-    let (day, hour) = (i16::from(time.day()), i16::from(time.hour()));
+    let day = i16::from(time.day());
+    let hour = i16::from(time.hour());
     let weekday = i16::from(time.weekday().to_sunday_zero_offset());
     // A week starts on Sunday, and belongs to the year of its Saturday.
     let week = |day: i16| (day - weekday + 12) / 7;

@@ -102,7 +102,8 @@ impl TimeType {
             (Meaning::Local, Meaning::Instant | Meaning::Utc) => bail!("a local timestamp has no time zone"),
             _ => {}
         }
-        let (nanos, unit) = (self.nanos(count), i128::from(to.unit_nanos));
+        let nanos = self.nanos(count);
+        let unit = i128::from(to.unit_nanos);
         ensure!(nanos % unit == 0 || to.meaning != Meaning::Date, "a date would drop the time of day");
         ensure!(nanos % unit == 0, "the time is more precise than its new type");
         Ok(nanos / unit)
@@ -142,7 +143,8 @@ mod tests {
 
     #[test]
     fn a_count_is_converted_exactly_or_refused() {
-        let (millis, micros) = (Instant.counted_in(NANOS_PER_MILLI), Instant.counted_in(1000));
+        let millis = Instant.counted_in(NANOS_PER_MILLI);
+        let micros = Instant.counted_in(1000);
         for (count, from, to, expected) in [
             (-1, TimeType::DATE, millis, Some(-86_400_000)),
             (86_400_000, millis, TimeType::DATE, None),

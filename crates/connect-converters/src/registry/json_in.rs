@@ -45,7 +45,8 @@ struct SchemaReader<'a> {
 impl SchemaReader<'_> {
     fn any(&mut self, id: NodeId) -> anyhow::Result<Schema> {
         self.expansion.enter()?;
-        let (node, is_recursive) = (&self.json[id], self.enclosing.contains(&id));
+        let node = &self.json[id];
+        let is_recursive = self.enclosing.contains(&id);
         self.enclosing.push(id);
         let derived = if is_recursive { None } else { self.combined(node)? };
         self.enclosing.pop();
@@ -91,7 +92,9 @@ impl SchemaReader<'_> {
 
     /// One struct with the properties of these subschemas and of theirs.
     fn variant(&mut self, mut ids: IndexSet<NodeId>) -> anyhow::Result<Option<Schema>> {
-        let (json, mut structs, mut next) = (self.json, Vec::new(), 0);
+        let json = self.json;
+        let mut structs = Vec::new();
+        let mut next = 0;
         while let Some(node) = ids.get_index(next).map(|id| &json[*id]) {
             self.expansion.enter()?;
             let own = self.own(node)?.unwrap_or_else(metadata::json_text);

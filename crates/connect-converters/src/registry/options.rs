@@ -129,7 +129,8 @@ pub(super) fn client(config: &Config) -> Result<Client, ConfigError> {
 
 impl Selection {
     pub(super) fn new(config: &Config) -> Result<Self, ConfigError> {
-        let (registers, normalizes) = (config.flag("auto.register.schemas")?, config.flag("normalize.schemas")?);
+        let registers = config.flag("auto.register.schemas")?;
+        let normalizes = config.flag("normalize.schemas")?;
         let (setting, chosen) = match (config.number("use.schema.id", -1)?, config.flag("use.latest.version")?) {
             (id @ 0.., _) => ("use.schema.id", Self::Id { id, is_strict: config.flag("id.compatibility.strict")? }),
             (_, true) => {
@@ -207,7 +208,8 @@ impl Mapping {
     }
 
     pub(super) fn warn_once(&self, field: &str, loss: &'static str) {
-        let (mut reported, field) = (self.reported_losses.lock(), format!("{field:.100}"));
+        let mut reported = self.reported_losses.lock();
+        let field = format!("{field:.100}");
         let fields = reported.entry(loss).or_default();
         if fields.len() < MAX_REPORTED_FIELDS && !fields.contains(&field) {
             tracing::warn!("field {field:?} {loss}");

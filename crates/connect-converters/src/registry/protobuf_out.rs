@@ -141,7 +141,8 @@ impl Writer<'_> {
 }
 
 fn numbers(names: &[String], history: &[MessageDescriptor]) -> Vec<u32> {
-    let (mut known, mut used) = (HashMap::new(), BTreeSet::new());
+    let mut known = HashMap::new();
+    let mut used = BTreeSet::new();
     for field in history.iter().flat_map(MessageDescriptor::fields) {
         if used.insert(field.number()) {
             known.entry(field.name().to_owned()).or_insert(field.number());

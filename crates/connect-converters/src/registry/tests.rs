@@ -36,7 +36,8 @@ fn data(envelope: &'static str) -> Data {
 }
 
 fn copy(format: Format, settings: &str, data: &Data) -> anyhow::Result<Data> {
-    let (mapping, schema) = (converter(format, settings).mapping, data.schema.as_deref().unwrap());
+    let mapping = converter(format, settings).mapping;
+    let schema = data.schema.as_deref().unwrap();
     let text = describe(schema, &mapping)?;
     let json = to_json::record(&data.value, Some(schema), given::Target::Unknown, &mapping)?;
     read(format, settings, &text, &json.to_string())
@@ -44,7 +45,8 @@ fn copy(format: Format, settings: &str, data: &Data) -> anyhow::Result<Data> {
 
 /// Writes with a given schema, and shows what a sink reads.
 fn copy_with(format: Format, settings: &str, given: &str, data: &Data) -> anyhow::Result<String> {
-    let (mapping, parsed) = (converter(format, settings).mapping, vltava_schema::Schema::parse(format, given, &[])?);
+    let mapping = converter(format, settings).mapping;
+    let parsed = vltava_schema::Schema::parse(format, given, &[])?;
     let targets = Given::new(parsed.model(), None, &mapping);
     let json = to_json::record(&data.value, data.schema.as_deref(), targets.root(parsed.model()), &mapping)?;
     Ok(read(format, settings, given, &json.to_string())?.to_string())
@@ -216,7 +218,8 @@ fn every_declared_property_of_a_json_schema_is_read() {
 
 #[test]
 fn a_loss_is_an_error_unless_it_is_allowed() {
-    let (double, float) = (r#"{"type":"number"}"#, r#"{"type":"number","connect.type":"float32"}"#);
+    let double = r#"{"type":"number"}"#;
+    let float = r#"{"type":"number","connect.type":"float32"}"#;
     let time = "import 'google/protobuf/timestamp.proto'; message M { optional google.protobuf.Timestamp t = 1; }";
     for (format, schema, json) in [
         (Format::Json, double, "9007199254740993"),

@@ -172,7 +172,8 @@ impl Writer<'_> {
     }
 
     fn scalar(&self, value: &Value, schema: Option<&Schema>) -> anyhow::Result<Json> {
-        let (slot, is_json) = (self.target.slot(), self.mapping.format == Format::Json);
+        let slot = self.target.slot();
+        let is_json = self.mapping.format == Format::Json;
         let json = match (value, slot) {
             (Value::Boolean(value), _) => Json::Bool(*value),
             (Value::Int(number), _) => self.integer(*number, schema, slot)?,
@@ -247,7 +248,8 @@ impl Writer<'_> {
 
     /// Without a scale, the number has no schema.
     fn decimal(&self, number: &Decimal, scale: Option<i32>) -> anyhow::Result<Json> {
-        let (has_schema, scale) = (scale.is_some(), scale.unwrap_or(number.scale()));
+        let has_schema = scale.is_some();
+        let scale = scale.unwrap_or(number.scale());
         Ok(match self.mapping.format {
             Format::Avro if self.is_default => self.bytes(&number.with_scale(scale.max(0))?.to_bytes()),
             Format::Json if has_schema && !self.mapping.numeric_decimals => {
@@ -304,7 +306,8 @@ fn is_rounded(value: &Value, json: &Json, slot: Slot) -> bool {
 fn protobuf_time(count: i128, meaning: Meaning) -> anyhow::Result<Json> {
     let fields =
         |fields: &[(&str, i128)]| Json::object(fields.iter().map(|(name, part)| (*name, Json::integer(*part))));
-    let (seconds, nanos) = (count.div_euclid(NANOS_PER_SECOND.into()), count.rem_euclid(NANOS_PER_SECOND.into()));
+    let seconds = count.div_euclid(NANOS_PER_SECOND.into());
+    let nanos = count.rem_euclid(NANOS_PER_SECOND.into());
     Ok(match meaning {
         Meaning::Date => {
             let since_epoch = i64::try_from(count * 86_400).ok().map(jiff::SignedDuration::from_secs);

@@ -14,8 +14,8 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// `host:port`. A worker of a group that listens on all interfaces advertises the one that leads to the brokers.
 pub(super) async fn worker_id(worker: &Worker, listener: SocketAddr) -> String {
     let config = &worker.shared().config;
-    let (mut host, port) =
-        (config.rest.advertised_host.clone(), config.rest.advertised_port.unwrap_or(listener.port()));
+    let mut host = config.rest.advertised_host.clone();
+    let port = config.rest.advertised_port.unwrap_or(listener.port());
     if worker.group().is_none() {
         return format!("{host}:{port}");
     }

@@ -39,10 +39,12 @@ pub(super) async fn forward(State(api): App, request: Request, next: Next) -> Re
         group.refresh().await;
         return Ok(next.run(request).await);
     }
-    let (deadline, mut problem) = (Instant::now() + LEADER_TIMEOUT, NO_LEADER.to_owned());
+    let deadline = Instant::now() + LEADER_TIMEOUT;
+    let mut problem = NO_LEADER.to_owned();
     // As in Kafka, a request is forwarded at most twice.
     let forwarded = request.uri().query().unwrap_or_default().split('&').find_map(|it| it.strip_prefix("forward="));
-    let (is_first, is_last) = (forwarded.is_none(), forwarded.is_some_and(|it| !it.eq_ignore_ascii_case("true")));
+    let is_first = forwarded.is_none();
+    let is_last = forwarded.is_some_and(|it| !it.eq_ignore_ascii_case("true"));
     while Instant::now() < deadline {
         match group.route() {
             Route::Here => return Ok(next.run(request).await),

@@ -40,7 +40,8 @@ pub(super) async fn scrape(State(api): App, headers: HeaderMap) -> Reply<Respons
         }
         registry.register(name, help, family);
     }
-    let (states, progress) = (Family::<Labels, Gauge>::default(), Family::<Labels, Gauge>::default());
+    let states = Family::<Labels, Gauge>::default();
+    let progress = Family::<Labels, Gauge>::default();
     let retained_wal = Family::<Labels, Gauge>::default();
     for connector in &connectors {
         if let Some(bytes) = connector.task.retained_wal_bytes {

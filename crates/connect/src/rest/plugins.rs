@@ -55,7 +55,8 @@ pub(super) async fn validate(State(api): App, Path(class): Path<String>, Json(bo
     if plugins.find(named.trim()).map_err(WorkerError::from)?.class != plugin.class {
         return Err(ApiError(StatusCode::BAD_REQUEST, "connector.class differs from the class in the path".to_owned()));
     }
-    let (settings, config) = (pipeline::settings(plugin), Config::new(properties.clone()));
+    let settings = pipeline::settings(plugin);
+    let config = Config::new(properties.clone());
     let required = settings.iter().filter(|setting| setting.presence == Presence::Required);
     let mut errors: Vec<_> = required.filter_map(|setting| config.text(setting.name).err()).collect();
     let first = api.worker.validate(&properties, Origin::Rest).err().filter(|first| !errors.contains(first));

@@ -80,7 +80,8 @@ pub(super) fn find(name: &str) -> Option<Class> {
 }
 
 pub(super) fn describe() -> String {
-    let (parts, records) = (FOR_A_PART.map(|entry| entry.0), FOR_THE_RECORD.map(|entry| entry.0));
+    let parts = FOR_A_PART.map(|entry| entry.0);
+    let records = FOR_THE_RECORD.map(|entry| entry.0);
     let debezium = OF_DEBEZIUM.map(|entry| entry.0).join(", ");
     format!("{} (each with $Key or $Value), {}, and Debezium's {debezium}", parts.join(", "), records.join(", "))
 }

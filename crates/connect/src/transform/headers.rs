@@ -69,7 +69,8 @@ impl HeaderFrom {
 
     pub(super) fn build(arguments: &Arguments<'_>) -> Built {
         let config = &arguments.config;
-        let (fields, headers) = (config.items("fields")?, config.items("headers")?);
+        let fields = config.items("fields")?;
+        let headers = config.items("headers")?;
         if fields.len() != headers.len() {
             return Err(config.invalid("headers", "it must have as many names as fields has"));
         }

@@ -79,7 +79,8 @@ impl Target {
 
     /// As [`Target::of`], after `replace.null.with.default` was applied to the fields of a struct.
     pub(super) fn with_defaults(self, record: &mut Record) -> &mut Data {
-        let (is_captured, data) = (self.is_captured(record), self.of(record));
+        let is_captured = self.is_captured(record);
+        let data = self.of(record);
         if let (true, Some(schema), Value::Object(values)) = (self.replaces_null, &data.schema, &mut data.value)
             && (self.replaces_captured_null || !(is_captured || change_event::is_row(schema)))
         {

@@ -85,7 +85,8 @@ impl TimestampConverter {
 
 impl Transform for TimestampConverter {
     fn apply(&mut self, record: &mut Record) -> anyhow::Result<()> {
-        let (data, conversion) = (self.target.with_defaults(record), &self.conversion);
+        let data = self.target.with_defaults(record);
+        let conversion = &self.conversion;
         let schema = data.schema.as_deref();
         let Some(name) = &self.field else {
             conversion.apply(&mut data.value, schema)?;
@@ -136,7 +137,8 @@ impl Conversion {
 
     /// Drops the part of a time that the target type does not hold, which is the purpose of this transform.
     fn apply(&self, value: &mut Value, schema: Option<&Schema>) -> anyhow::Result<()> {
-        let (milli, unix_unit) = (i128::from(NANOS_PER_MILLI), i128::from(self.unix_unit_ns));
+        let milli = i128::from(NANOS_PER_MILLI);
+        let unix_unit = i128::from(self.unix_unit_ns);
         let nanos = match (&*value, TimeType::of(schema)) {
             (Value::Null, _) => return Ok(()),
             (Value::Int(number), Some(time)) => time.nanos(*number),
@@ -156,8 +158,8 @@ impl Conversion {
         let millis = narrow(nanos.div_euclid(milli))?;
         *value = match self.to {
             Form::String => {
-                let (format, is_local) =
-                    (self.format()?, TimeType::of(schema).is_some_and(|time| time.meaning == Meaning::Local));
+                let format = self.format()?;
+                let is_local = TimeType::of(schema).is_some_and(|time| time.meaning == Meaning::Local);
                 ensure!(
                     !is_local || !format.has_zone(),
                     "a local timestamp has no time zone; remove the zone from format"

@@ -96,7 +96,8 @@ async fn alter_group_offsets(clients: &Clients, changes: Option<Offsets>) -> Res
             "a sink's offsets need kafka_topic, kafka_partition and a kafka_offset of 0 or more".to_owned(),
         )
     };
-    let (mut commits, mut deletions) = (BTreeMap::new(), Vec::new());
+    let mut commits = BTreeMap::new();
+    let mut deletions = Vec::new();
     for (partition, offset) in changes.iter() {
         let index = integer(&partition["kafka_partition"]).and_then(|index| i32::try_from(index).ok());
         let partition = partition["kafka_topic"].as_str().map(str::to_owned).zip(index).ok_or_else(invalid)?;
@@ -106,7 +107,8 @@ async fn alter_group_offsets(clients: &Clients, changes: Option<Offsets>) -> Res
             _ => return Err(invalid()),
         }
     }
-    let (mut admin, group) = (clients.admin().await?, group(clients)?);
+    let mut admin = clients.admin().await?;
+    let group = group(clients)?;
     let deadline = Instant::now() + EMPTY_GROUP_TIMEOUT;
     loop {
         match write_offsets(&mut admin, group, &commits, &deletions).await {

@@ -37,7 +37,8 @@ impl CheckedProducer {
 
     /// A producer that fences those with an earlier epoch, unless its settings turn idempotence off.
     pub(super) fn fencing(clients: &Clients, epoch: &Epoch) -> Self {
-        let (config, security) = (clients.producer.clone(), clients.producer_security.clone());
+        let config = clients.producer.clone();
+        let security = clients.producer_security.clone();
         Self {
             producer: Producer::with_fixed_epoch(config, security, epoch.producer_id, epoch.producer_epoch)
                 .discard_on_drop(),
@@ -53,7 +54,8 @@ impl CheckedProducer {
         on_acknowledged: impl FnOnce() + Send + 'static,
     ) -> anyhow::Result<()> {
         self.failure.check()?;
-        let (report, size) = (self.failure.report(&record, on_acknowledged), accepted::size(&record));
+        let report = self.failure.report(&record, on_acknowledged);
+        let size = accepted::size(&record);
         let check = self.check_of(&record).await?;
         self.producer
             .produce(record, move |outcome| report(check(outcome)))
@@ -87,7 +89,9 @@ impl CheckedProducer {
         let guard = self.guard.as_ref().context("the producer has no epoch")?.of_topic(topic).await?;
         anyhow::ensure!(!guard.ends.is_empty(), "topic {topic} does not exist yet");
         for partition in guard.ends.keys() {
-            let (topic, partition, key) = (topic.to_owned(), Some(*partition), Some(key.into()));
+            let topic = topic.to_owned();
+            let partition = Some(*partition);
+            let key = Some(key.into());
             self.send(ProducerRecord { topic, partition, key, ..ProducerRecord::default() }, || ()).await?;
         }
         self.flush().await
@@ -115,7 +119,8 @@ impl FirstFailure {
         record: &ProducerRecord,
         on_acknowledged: F,
     ) -> impl FnOnce(Result<RecordMetadata, ProduceError>) + Send + use<F> {
-        let (first, size) = (Arc::clone(&self.0), accepted::size(record));
+        let first = Arc::clone(&self.0);
+        let size = accepted::size(record);
         move |outcome| match outcome {
             Ok(_) => on_acknowledged(),
             Err(error) => _ = first.set((error, size)),

@@ -75,9 +75,11 @@ impl DeadLetters {
         };
         letter.headers.extend(self.options.has_context_headers.then(facts).into_iter().flatten());
         let Err(refusal) = self.write(context, letter).await? else { return Ok(()) };
-        let (topic, place) = (self.options.topic.clone(), place(record));
+        let topic = self.options.topic.clone();
+        let place = place(record);
         context.on_gap(format!("the dead-letter topic {topic} refused {place}: {refusal}"));
-        let (key, headers) = (Some(place.into()), facts().into());
+        let key = Some(place.into());
+        let headers = facts().into();
         let _reported =
             self.write(context, ProducerRecord { topic, key, headers, ..ProducerRecord::default() }).await?;
         Ok(())

@@ -74,8 +74,9 @@ impl Distributed {
 
     /// Reads the topics and joins the group. The receiver gets an error that ends the worker's membership for good.
     pub(crate) async fn start(self: &Arc<Self>, worker_id: String) -> anyhow::Result<oneshot::Receiver<anyhow::Error>> {
-        let (worker, (loaded, is_loaded), (failed, failure)) =
-            (Arc::clone(self), oneshot::channel(), oneshot::channel());
+        let worker = Arc::clone(self);
+        let (loaded, is_loaded) = oneshot::channel();
+        let (failed, failure) = oneshot::channel();
         *self.handle.lock() = Some(task::spawn(task::critical("the Connect worker's group membership", async move {
             let Topics { configs, offsets, statuses, .. } = &*worker.topics;
             tokio::select! {

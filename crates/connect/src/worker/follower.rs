@@ -138,7 +138,8 @@ pub(super) async fn load<I: Image>(clients: &Clients, topic: &str) -> anyhow::Re
     let ends = existing_end_offsets(&mut clients.admin().await?, topic).await?;
     let mut consumer = clients.reader(IsolationLevel::ReadCommitted);
     consumer.assign(ends.keys().map(|index| (TopicPartition::new(topic, *index), Start::Earliest)).collect::<Vec<_>>());
-    let (mut image, mut read_at) = (I::default(), Instant::now());
+    let mut image = I::default();
+    let mut read_at = Instant::now();
     while !has_reached(&positions(&consumer), &ends) {
         for record in consumer.poll(POLL_TIMEOUT).await? {
             read_at = Instant::now();
@@ -172,7 +173,8 @@ pub(super) async fn end_offsets(admin: &mut Admin, topic: &str) -> anyhow::Resul
 
 /// Waits a moment for a new topic.
 pub(super) async fn existing_end_offsets(admin: &mut Admin, topic: &str) -> anyhow::Result<Ends> {
-    let (mut problem, started) = (anyhow!("it does not exist, or the worker may not describe it"), Instant::now());
+    let mut problem = anyhow!("it does not exist, or the worker may not describe it");
+    let started = Instant::now();
     for _ in 0..END_OFFSET_ATTEMPTS {
         match end_offsets(admin, topic).await {
             Ok(ends) if !ends.is_empty() => return Ok(ends),

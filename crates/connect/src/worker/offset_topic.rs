@@ -43,7 +43,8 @@ impl Image for OffsetImage {
             return tracing::warn!("{topic}-{partition} offset {} is not a source offset, and is ignored", offset.0);
         };
         // A copy does not keep the whole fetch in memory.
-        let (key, value) = (Bytes::copy_from_slice(key), record.value.as_deref().map(Bytes::copy_from_slice));
+        let key = Bytes::copy_from_slice(key);
+        let value = record.value.as_deref().map(Bytes::copy_from_slice);
         self.0.entry(connector).or_default().insert(partition.to_string(), Entry { partition, key, value });
     }
 }
@@ -107,7 +108,8 @@ mod tests {
 
     #[test]
     fn an_offset_keeps_javas_key_and_has_only_primitive_fields() {
-        let (mut image, mut encoder) = (OffsetImage::default(), OffsetEncoder::new("a-b", true));
+        let mut image = OffsetImage::default();
+        let mut encoder = OffsetEncoder::new("a-b", true);
         let key = r#"["a-b",{"z":1,"a":2}]"#;
         image.replay(&consumed(0, "junk", Some("{}")));
         image.replay(&consumed(1, key, Some(r#"{"position":1}"#)));

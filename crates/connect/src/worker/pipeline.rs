@@ -125,7 +125,8 @@ impl Definition {
             .map(str::to_owned)
             .collect();
         for list in ["transforms", "predicates"] {
-            let (aliases, parts) = (config.list(list), config.section(&format!("{list}.")));
+            let aliases = config.list(list);
+            let parts = config.section(&format!("{list}."));
             let listed: Vec<_> = aliases.iter().map(|alias| format!("{alias}.")).collect();
             for name in parts.undeclared(&[], &listed) {
                 parts.warn(name, format!("its alias is not listed in {list}"));

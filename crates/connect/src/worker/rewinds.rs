@@ -138,7 +138,8 @@ impl Rewinds {
         positions: &BTreeMap<TopicPartition, Offset>,
         log_starts: &BTreeMap<TopicPartition, Offset>,
     ) -> (BTreeMap<TopicPartition, Offset>, Vec<String>) {
-        let (mut seeks, mut gaps) = (BTreeMap::new(), Vec::new());
+        let mut seeks = BTreeMap::new();
+        let mut gaps = Vec::new();
         for (partition, lost) in self.pending.iter() {
             let Some(position) = positions.get(&partition) else { continue };
             let first = log_starts.get(&partition).map_or(lost, |start| lost.max(*start));
@@ -255,7 +256,8 @@ mod tests {
 
     #[test]
     fn a_rewind_waits_for_its_partition_and_lasts_until_it_is_committed() {
-        let (mut rewinds, starts) = (losing(2), at(0, 5));
+        let mut rewinds = losing(2);
+        let starts = at(0, 5);
         assert_eq!(rewinds.begin(&at(0, 9), &starts), (at(0, 5), vec![]));
         assert!(rewinds.begin(&at(0, 9), &starts).0.is_empty());
         rewinds.on_assigned();
@@ -295,7 +297,8 @@ mod tests {
 
     #[test]
     fn a_position_goes_back_only_when_that_is_committed() {
-        let (mut rewinds, partition) = (Rewinds::default(), TopicPartition::new("t", 0));
+        let mut rewinds = Rewinds::default();
+        let partition = TopicPartition::new("t", 0);
         rewinds.before_commit(&at(0, 9));
         rewinds.before_commit(&at(0, 5));
         assert_eq!(rewinds.position(&partition), Some(Offset(9)));
@@ -305,7 +308,8 @@ mod tests {
 
     #[test]
     fn a_partition_that_a_member_does_not_get_is_a_gap() {
-        let (mut rewinds, start) = (losing(1), Instant::now());
+        let mut rewinds = losing(1);
+        let start = Instant::now();
         let steps = [(0, true), (1, false), (2, true), (3, true), (4, true)];
         let gaps = steps.map(|(step, is_member)| rewinds.expire(start + ASSIGNMENT_TIMEOUT * step, is_member).len());
         assert_eq!(gaps, [0, 0, 0, 1, 0]);

@@ -38,7 +38,8 @@ impl Scan {
 
     /// `None` after the last record.
     pub(super) async fn next(&mut self) -> anyhow::Result<Option<Vec<ConsumerRecord>>> {
-        let (topic, deadline) = (&self.topic, Instant::now() + STALL_TIMEOUT);
+        let topic = &self.topic;
+        let deadline = Instant::now() + STALL_TIMEOUT;
         while !self.ranges.is_empty() {
             let mut records = self.consumer.poll(POLL_TIMEOUT).await?;
             ensure!(self.consumer.take_position_resets().is_empty(), "topic {topic} lost records while it was read");

@@ -198,7 +198,8 @@ impl SinkTask<'_> {
     /// Puts each run of valid records before it handles the invalid record that ends the run. Ends at a marker that the
     /// sink must apply, and returns its index.
     async fn deliver(&mut self, polled: &[ConsumerRecord]) -> Result<Option<usize>, Stopped> {
-        let (mut records, mut indexes) = (Vec::with_capacity(polled.len()), Vec::with_capacity(polled.len()));
+        let mut records = Vec::with_capacity(polled.len());
+        let mut indexes = Vec::with_capacity(polled.len());
         let mut bytes = 0;
         for (index, consumed) in polled.iter().enumerate() {
             // Decoded records take several times their size.
@@ -482,7 +483,8 @@ impl SinkTask<'_> {
         let known = std::mem::take(&mut self.topic_ids);
         let mut rewound = BTreeSet::new();
         for partition in self.consumer.assignment().cloned().collect::<Vec<_>>() {
-            let (old, new) = (known.get(&partition), current.get(&partition.topic));
+            let old = known.get(&partition);
+            let new = current.get(&partition.topic);
             if old.zip(new).is_some_and(|(old, new)| old != new) {
                 self.consumer.seek(partition.clone(), Start::Earliest);
                 self.committed.remove(&partition);
@@ -514,7 +516,9 @@ fn partition_of(record: &ConsumerRecord) -> TopicPartition {
 }
 
 fn describe(PositionReset { partition, from, to, .. }: &PositionReset) -> String {
-    let (place, from, to) = (format!("topic {}, partition {}", partition.topic, partition.partition), from.0, to.0);
+    let place = format!("topic {}, partition {}", partition.topic, partition.partition);
+    let from = from.0;
+    let to = to.0;
     if from < to {
         format!(
             "offsets {from} to {} of {place} were skipped, because offset {from} was deleted before it was read",

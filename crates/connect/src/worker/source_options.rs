@@ -74,7 +74,8 @@ impl SourceOptions {
             ignored.values().keys().for_each(|name| ignored.warn(name, "the worker sets topic.creation.enable=false"));
             TopicCreation::default()
         };
-        let (own_topic, workers_topic) = (config.get(OFFSET_TOPIC), &*worker.offset_topic.name);
+        let own_topic = config.get(OFFSET_TOPIC);
+        let workers_topic = &*worker.offset_topic.name;
         let offset_topic = if worker.group.is_some() {
             own_topic.filter(|topic| *topic != workers_topic)
         } else {

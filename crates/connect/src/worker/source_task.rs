@@ -140,7 +140,8 @@ impl SourceTask<'_> {
     /// A new connector commits its first offsets at once. Until then, a restart would begin with the input of that later
     /// time.
     async fn copy(&mut self, source: &mut dyn AnySource) -> anyhow::Result<()> {
-        let (mut committed_at, mut is_new) = (Instant::now(), self.stored.is_empty());
+        let mut committed_at = Instant::now();
+        let mut is_new = self.stored.is_empty();
         loop {
             if !self.committed.is_empty() {
                 source.on_commit(&std::mem::take(&mut self.committed));
@@ -202,7 +203,9 @@ impl SourceTask<'_> {
         withdrawn_warnings.into_iter().for_each(|it| self.context.status.withdraw_warning(&self.context.scrub(it)));
         gaps.into_iter().for_each(|gap| self.context.on_gap(gap));
         warnings.into_iter().for_each(|warning| self.context.status.on_warning(self.context.scrub(warning)));
-        let (count, now, mut last_topic) = (records.len(), clock::now(), None);
+        let count = records.len();
+        let now = clock::now();
+        let mut last_topic = None;
         let pending = Vec::with_capacity(count);
         let mut delivery = Delivery { positions, offsets, count, pending, pending_bytes: 0, sent_end: 0 };
         let mut rejections = rejections.into_iter().peekable();
@@ -311,7 +314,8 @@ impl SourceTask<'_> {
                 .await?,
             headers: std::mem::take(&mut record.headers),
         };
-        let (size, limit) = (accepted::size(&encoded), self.context.clients.producer.max_request_size);
+        let size = accepted::size(&encoded);
+        let limit = self.context.clients.producer.max_request_size;
         ensure!(
             size + RECORD_OVERHEAD_BYTES <= limit,
             "its {size} bytes do not fit the producer's max.request.size of {limit}"
@@ -379,7 +383,8 @@ impl SourceTask<'_> {
             // A refusal aborts the transaction, so the earlier records must not be in it.
             self.commit().await?;
         }
-        let (was_covered, has_company) = (self.is_covered, self.output.is_in_transaction());
+        let was_covered = self.is_covered;
+        let has_company = self.output.is_in_transaction();
         self.is_covered = false;
         let Err(refusal) = self.output.send_alone(record.clone()).await? else {
             self.accepted.insert(&record);
@@ -469,7 +474,9 @@ impl Delivery {
 
     fn rejection(&self, index: usize, topic: &str, cause: String) -> Rejection {
         let position = self.positions.get(index).unwrap_or_else(|| {
-            let (number, count, offsets) = (index + 1, self.count, serde_json::json!(self.offsets));
+            let number = index + 1;
+            let count = self.count;
+            let offsets = serde_json::json!(self.offsets);
             Position::new(format!("record {number} of {count} for topic {topic} before source offsets {offsets}"), None)
         });
         Rejection { index, position, cause, is_tolerable: true }

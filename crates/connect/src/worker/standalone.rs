@@ -47,7 +47,8 @@ impl Standalone {
         let is_new = old.is_err();
         let connector = match change {
             Change::Configure(configure) => {
-                let (old, count) = (old.ok(), self.connectors.lock().len());
+                let old = old.ok();
+                let count = self.connectors.lock().len();
                 let (definition, initial) =
                     configure.decide(&self.shared, old.as_ref().map(|it| &it.definition), count)?;
                 let (target, status) = old.map_or_else(|| (initial, Arc::default()), |old| (old.target, old.status));

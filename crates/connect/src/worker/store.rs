@@ -54,7 +54,8 @@ impl Store {
     }
 
     pub(super) async fn set_sink_state(&self, connector: &str, state: Value) -> anyhow::Result<()> {
-        let (key, mut changes) = (sink_key(connector), Offsets::default());
+        let key = sink_key(connector);
+        let mut changes = Offsets::default();
         changes.insert(json!({}), state);
         self.write(&key, &OffsetEncoder::new(&key, true), changes).await
     }

@@ -46,7 +46,8 @@ impl TopicCreation {
 
     pub(super) fn new(config: &Config) -> Result<Self, ConfigError> {
         let section = |name: &str| config.section(&format!("{PREFIX}{name}."));
-        let (names, default) = (names(config), section(DEFAULT));
+        let names = names(config);
+        let default = section(DEFAULT);
         if names.len() == 1 && default.values().is_empty() {
             return Ok(Self { groups: Vec::new(), is_enabled: true });
         }

@@ -85,7 +85,8 @@ impl Source for ChangeSource {
         let worker = Config::new([(converter::HEADER.to_owned(), converter::SIMPLE_HEADER.to_owned())].into());
         Converter::new(converter::HEADER, config, &worker)?;
         let prefix = options.naming.prefix;
-        let (state, requests) = (State::New(None), Requests::default());
+        let state = State::New(None);
+        let requests = Requests::default();
         Ok(Self {
             config: config.clone(),
             worker,
@@ -227,9 +228,11 @@ impl ChangeSource {
         let database = Database::new(&self.config, &options)?;
         let header_converter = Converter::new(converter::HEADER, &self.config, &self.worker)?;
         let check = self.format_check.clone();
-        let ((waits, wait), signals) = (watch::channel(None), self.requests.signals.clone());
+        let (waits, wait) = watch::channel(None);
+        let signals = self.requests.signals.clone();
         let destinations = self.destinations.clone().context("the source is not attached to a worker")?;
-        let (remembered, was_reset) = (self.requests.remembered.clone(), self.requests.was_reset);
+        let remembered = self.requests.remembered.clone();
+        let was_reset = self.requests.was_reset;
         let outcome = async move {
             options.modes.format = start::choose_format(&database, &options, stored.as_ref(), check.as_ref()).await?;
             let options = Arc::new(options);

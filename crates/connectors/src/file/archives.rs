@@ -131,7 +131,9 @@ impl Scope {
                     continue;
                 }
                 if let Some(metadata) = unless_absent(fs::metadata(&path), &path)?.filter(fs::Metadata::is_file) {
-                    let (identity, modified, created) = (identity(&metadata), modified(&metadata), created(&metadata));
+                    let identity = identity(&metadata);
+                    let modified = modified(&metadata);
+                    let created = created(&metadata);
                     archives.push(Archive { path, identity, modified, created, compression, naming });
                 }
                 ensure!(archives.len() <= MAX_ARCHIVES, "{name} has more than {MAX_ARCHIVES} rotated files");

@@ -61,7 +61,8 @@ impl Follower {
 
     pub(super) fn resume(&mut self, offsets: &Offsets) -> Option<()> {
         for (partition, offset) in offsets.iter() {
-            let (name, offset) = (partition["filename"].as_str()?, Offset::deserialize(offset).ok()?);
+            let name = partition["filename"].as_str()?;
+            let offset = Offset::deserialize(offset).ok()?;
             if self.scope.matches(name) {
                 self.logs.push_back(Log::new(name.to_owned(), offset));
             }
@@ -81,8 +82,11 @@ impl Follower {
         }
         for _ in 0..self.logs.len() {
             let log = &mut self.logs[0];
-            let (offset, file) = (log.offset, log.identity());
-            let (scope, buffer, followed) = (&self.scope, &mut self.buffer, &self.followed);
+            let offset = log.offset;
+            let file = log.identity();
+            let scope = &self.scope;
+            let buffer = &mut self.buffer;
+            let followed = &self.followed;
             let polled =
                 log.poll(&mut Turn { scope, now, buffer, limit: self.batch_size, followed, gaps: &mut batch.gaps })?;
             if log.identity() != file {
@@ -129,7 +133,9 @@ impl Follower {
         let mut index = 0;
         while let Some(log) = self.logs.get_mut(index) {
             if log.is_new() {
-                let (scope, buffer, followed) = (&self.scope, &mut self.buffer, &self.followed);
+                let scope = &self.scope;
+                let buffer = &mut self.buffer;
+                let followed = &self.followed;
                 if !log.begin(&mut Turn { scope, now, buffer, limit: 0, followed, gaps: &mut batch.gaps })? {
                     batch.offsets.insert(partition(&log.name), Value::Null);
                     self.logs.remove(index);

@@ -223,7 +223,8 @@ impl Log {
     /// Reads what a writer appended to the previous file after it was finished.
     fn read_previous(&mut self, turn: &mut Turn<'_>, is_final: bool) -> anyhow::Result<Option<Polled>> {
         let (Some(reader), Some(position)) = (&mut self.previous, self.offset.previous) else { return Ok(None) };
-        let (before, metadata) = (self.offset, reader.metadata()?);
+        let before = self.offset;
+        let metadata = reader.metadata()?;
         // An open descriptor would keep a deleted file's space.
         let is_last_read = metadata.nlink() == 0 || reader.is_compressed();
         let (end, polled) = match reader.read(position, turn.buffer, turn.limit, is_final || is_last_read)? {
@@ -335,7 +336,8 @@ impl Log {
             (None, _) => None,
         };
 
-        let (name, was_closed) = (&self.name, self.offset.closed);
+        let name = &self.name;
+        let was_closed = self.offset.closed;
         let is_lost = finished_at.is_none() && position.position > 0 && !was_closed;
         // The unread file itself is the next archive, so none before it is missing.
         let is_renamed = position.position == 0

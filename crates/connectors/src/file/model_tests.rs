@@ -319,7 +319,8 @@ impl Model {
     /// Without a `time`, the file keeps its own.
     fn compress_newest(&mut self, time: Option<SystemTime>) {
         let (Some(extension), Some((plain, _))) = (self.style.compress, self.archives.first().cloned()) else { return };
-        let (bytes, path) = (fs::read(&plain).unwrap(), plain.with_added_extension(extension));
+        let bytes = fs::read(&plain).unwrap();
+        let path = plain.with_added_extension(extension);
         let mut file = create(&path);
         self.stamp(&file);
         self.interleave();
@@ -341,7 +342,8 @@ impl Model {
         // Without a visible copy, nothing shows that an empty file was filled and truncated.
         let truncates = matches!(method, Method::CopyTruncate | Method::CopyTruncateWithHole);
         let mut is_after_gap = starts_empty && truncates && (keep == 0 || old_dir == OldDir::Unknown);
-        let (mut next, mut missing) = (0, 0);
+        let mut next = 0;
+        let mut missing = 0;
         for event in &self.committed.0 {
             match *event {
                 Event::Gap => is_after_gap = true,
@@ -379,7 +381,8 @@ fn every_line_is_accounted_for_in_a_long_run() {
 }
 
 fn check(seeds: u64) {
-    let (mut with_loss, mut failures) = (0, Vec::new());
+    let mut with_loss = 0;
+    let mut failures = Vec::new();
     for seed in 0..seeds {
         let mut model = Model::new(seed);
         model.run();

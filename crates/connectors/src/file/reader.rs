@@ -237,7 +237,8 @@ impl Reader {
 
 /// The lines after `from` that end in LF, CRLF or CR, and where the last one ends. A last CR may still become a CRLF.
 fn split_lines(bytes: &[u8], from: usize, limit: usize, is_final: bool) -> (Vec<(usize, usize)>, usize) {
-    let (mut lines, mut start) = (Vec::new(), from);
+    let mut lines = Vec::new();
+    let mut start = from;
     while lines.len() < limit && start < bytes.len() {
         let end = memchr::memchr2(b'\n', b'\r', &bytes[start..]).map_or(bytes.len(), |length| start + length);
         let terminator = match &bytes[end..] {

@@ -78,7 +78,8 @@ impl Sink for FileSink {
     ];
 
     fn new(config: &Config) -> Result<Self, ConfigError> {
-        let (path, access) = (config.path("file")?, config.files().clone());
+        let path = config.path("file")?;
+        let access = config.files().clone();
         let copies = Copies::new(&path, config.get(ROTATED_DIRECTORY.name).map(PathBuf::from), access.clone());
         let output = Output {
             path,
@@ -264,7 +265,8 @@ impl Output {
             Some(file) => Some(modified(&file.metadata()?)),
             None => None,
         };
-        let (copied, held) = (self.copies.copied_length(spans), held_length(current, spans));
+        let copied = self.copies.copied_length(spans);
+        let held = held_length(current, spans);
         if copied.or(held).is_some() || time_micros.is_some() {
             self.recover(Truncation { copied, held, time_micros: time_micros.unwrap_or_default() });
         } else {
@@ -280,7 +282,8 @@ impl Output {
         if holds(file, spans.end())? {
             return Ok(());
         }
-        let (time_micros, copied) = (modified(&file.metadata()?), self.copies.copied_length(spans));
+        let time_micros = modified(&file.metadata()?);
+        let copied = self.copies.copied_length(spans);
         let held = held_length(file, spans);
         end_line(file)?;
         self.recover(Truncation { copied, held, time_micros });
@@ -293,7 +296,8 @@ impl Output {
         let repeat_micros = if truncation.held > truncation.copied { i64::MAX } else { self.repeat_micros };
         truncation.copied = truncation.copied.max(truncation.held);
         let recovery = spans.recover(&truncation, repeat_micros);
-        let (path, setting) = (self.path.display(), ROTATED_DIRECTORY.name);
+        let path = self.path.display();
+        let setting = ROTATED_DIRECTORY.name;
         match truncation.copied {
             _ if recovery.records.is_empty() => {}
             Some(_) => tracing::info!("the copy of {path} lacks its last lines, so the sink writes them again"),
@@ -350,7 +354,8 @@ fn holds(file: &fs::File, end: Position) -> io::Result<bool> {
 fn position(file: &fs::File, length: u64) -> io::Result<Option<Position>> {
     let end = Position { position: length, modified: Some(modified(&file.metadata()?)), ..Position::default() };
     let (start, checked) = end.checked_range();
-    let (mut first, mut last) = (vec![0; checked], vec![0; checked]);
+    let mut first = vec![0; checked];
+    let mut last = vec![0; checked];
     match file.read_exact_at(&mut first, 0).and_then(|()| file.read_exact_at(&mut last, start)) {
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
         outcome => outcome?,
@@ -365,7 +370,8 @@ fn end_line(file: &mut fs::File) -> io::Result<()> {
 }
 
 fn has_open_line(file: &fs::File) -> io::Result<bool> {
-    let (metadata, mut last) = (file.metadata()?, *b"\n");
+    let metadata = file.metadata()?;
+    let mut last = *b"\n";
     if metadata.is_file() && metadata.len() > 0 {
         // After another truncation, this reads nothing.
         file.read_at(&mut last, metadata.len() - 1)?;

@@ -80,7 +80,9 @@ impl Source for FileSource {
     }
 
     async fn poll(&mut self) -> anyhow::Result<SourceBatch> {
-        let (topic, schema, limit) = (Arc::clone(&self.topic), Arc::clone(&self.schema), self.batch_size);
+        let topic = Arc::clone(&self.topic);
+        let schema = Arc::clone(&self.schema);
+        let limit = self.batch_size;
         let record = move |line| Record::new(Arc::clone(&topic), Data::new(&schema, Value::String(line)));
         let batch = match self.follower.clone() {
             Some(follower) => task::blocking(move || follower.lock().poll(Instant::now(), record)).await?,

@@ -68,7 +68,8 @@ impl Spans {
         self.parts.push(Span { end, has_others: origins.first.is_empty(), records: origins.first });
         if self.parts.len() > MAX_SPANS {
             let relative_length = |index: &usize| {
-                let (from, to) = (self.parts[index - 1].end.position, self.parts[index + 1].end.position);
+                let from = self.parts[index - 1].end.position;
+                let to = self.parts[index + 1].end.position;
                 (u128::from(to.abs_diff(from)) << 32) / u128::from(end.position.abs_diff(from).max(1))
             };
             let index = (1..self.parts.len() - 1).min_by_key(relative_length).expect("there are more than two spans");

@@ -68,9 +68,11 @@ pub(super) fn poll(start: u64, limit: usize, record: impl Fn(String) -> Record) 
 
 impl Input {
     fn poll(&mut self, start: u64, limit: usize, record: impl Fn(String) -> Record) -> (SourceBatch, u64) {
-        let (mut batch, mut bytes) = (SourceBatch::default(), 0);
+        let mut batch = SourceBatch::default();
+        let mut bytes = 0;
         if start < self.dropped {
-            let (first, last) = (start + 1, self.dropped);
+            let first = start + 1;
+            let last = self.dropped;
             batch.report_gap(format!(
                 "lines {first} to {last} of the standard input were not committed, and may be lost"
             ));

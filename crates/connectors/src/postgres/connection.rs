@@ -45,7 +45,8 @@ pub(super) enum Query {
 impl Connection {
     pub(super) async fn new(client: Client, application_name: &str, may_prepare: bool) -> Result<Self, Error> {
         let session = client.query_typed_one(INSPECT, &[(&application_name, Sql::TEXT)]).await?;
-        let (server_version, is_own): (i32, bool) = (session.try_get(0)?, session.try_get(1)?);
+        let server_version: i32 = session.try_get(0)?;
+        let is_own: bool = session.try_get(1)?;
         let prepares_statements = may_prepare && is_own;
         Ok(Self { client, server_version, is_pooled: !is_own, prepares_statements, local_settings: String::new() })
     }

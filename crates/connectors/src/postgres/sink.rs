@@ -376,7 +376,9 @@ impl Session {
         records: &[Record],
         purpose: Purpose<'_>,
     ) -> Result<Done, SinkError> {
-        let (mut writes, mut count, mut bytes) = (Vec::with_capacity(records.len()), 0, 0);
+        let mut writes = Vec::with_capacity(records.len());
+        let mut count = 0;
+        let mut bytes = 0;
         let mut losses = Vec::new();
         while count < records.len() && bytes < MAX_TRANSACTION_BYTES {
             match self.step(options, records, count, purpose).await {
@@ -414,7 +416,8 @@ impl Session {
     /// Does nothing if the table has changed meanwhile.
     async fn alter(&mut self, options: &Options, alteration: Alteration) -> Result<(), SinkError> {
         let Alteration { table, statements, needs_lock, gap } = alteration;
-        let (change, client) = (statements.join("; "), &self.connection.client);
+        let change = statements.join("; ");
+        let client = &self.connection.client;
         let classify = |error: tokio_postgres::Error| {
             // Another task has created the table at the same time, which `write` will find.
             let is_race = error.code() == Some(&SqlState::UNIQUE_VIOLATION);
@@ -476,7 +479,8 @@ impl Session {
         }
         let mut gap = plan.unfilled_columns(&changes, is_missing);
         // A user who may not read the table gets the gap.
-        let (connection, any_row) = (&self.connection, format!("SELECT FROM {} LIMIT 1", plan.table));
+        let connection = &self.connection;
+        let any_row = format!("SELECT FROM {} LIMIT 1", plan.table);
         if gap.is_some() && matches!(connection.alone(connection.client.execute_typed(&any_row, &[])).await, Ok(0)) {
             gap = None;
         }
@@ -505,7 +509,8 @@ impl Session {
         index: usize,
         purpose: Purpose<'_>,
     ) -> Result<Step, SinkError> {
-        let (record, planner) = (&records[index], &options.planner);
+        let record = &records[index];
+        let planner = &options.planner;
         let rejected = |cause| SinkError::Rejected { index, cause };
         let Some(route) = planner.route(record).map_err(rejected)? else { return Ok(Step::Write(Vec::new(), None)) };
         let table = self.table(options, &route).await?;
@@ -535,7 +540,8 @@ impl Session {
                     gap: None,
                 })),
                 (false, _) => {
-                    let (setting, advice) = (planner.flavor.to_create, options.advice(&route));
+                    let setting = planner.flavor.to_create;
+                    let advice = options.advice(&route);
                     Err(anyhow!("table {table} does not exist; create it, or set {setting}{advice}").into())
                 }
             };
@@ -574,7 +580,8 @@ impl Session {
             converted_times.extend(times.into_iter().map(|time| (column.clone(), time)));
         }
 
-        let (mut drafts, mut loss) = (Vec::new(), None);
+        let mut drafts = Vec::new();
+        let mut loss = None;
         if plan.action == Action::Delete && self.moved_rows.is_enabled() && change_event::has_header(record, NEW_KEY) {
             if let Some(row) = options.row_to_save(&plan, &parameters, columns, &records[index..]) {
                 let saving = self.moved_rows.save(&self.connection, row, record).await?;

@@ -291,7 +291,8 @@ impl Reader {
         let attributes = attributes(client, &table).await?;
         let order = self.mode.order(&table, &attributes)?;
         // Timestamps do not start again, so they need no identity.
-        let (mut identity, columns) = (None, identity::hash_columns(&described));
+        let mut identity = None;
+        let columns = identity::hash_columns(&described);
         if let Some(id) = order.only_id() {
             let Some(current) = self.identify(client, &table, id, columns, batch).await? else { return Ok(None) };
             identity = Some(current);
@@ -326,7 +327,8 @@ impl Reader {
                         self.start_again(&table, &storage, batch);
                     }
                 }
-                let (state, start) = (self.state(&table), Instant::now());
+                let state = self.state(&table);
+                let start = Instant::now();
                 if let Some(last_id) = horizon.filter(|_| state.next_sampling.is_none_or(|at| at <= start)) {
                     identity.sample(client, rows(last_id)).await?;
                     state.next_sampling = Some(start + start.elapsed() * SAMPLING_PAUSE_FACTOR);
@@ -340,7 +342,8 @@ impl Reader {
         for column in &described {
             if column.sql_type == Sql::DATE && order.timestamp_columns.contains(&column.name) {
                 limits.min_unit_micros = LONGEST_DAY_MICROS;
-                let (name, description) = (&column.name, table.description());
+                let name = &column.name;
+                let description = table.description();
                 let warning = format!("column {name:?} of {description} is a date, so rows are read on the next day");
                 self.state(&table).once(warning, |warning| tracing::warn!("{warning}"));
             }
@@ -411,7 +414,8 @@ impl Reader {
 
     /// Reports the rows up to the offset that may not have been read. Returns whether to read the table again.
     fn report(&mut self, table: &Table, last_id: i64, cause: &str, verdict: Verdict, batch: &mut SourceBatch) -> bool {
-        let (finding, rows) = (format!("{} {cause}", table.description()), format!("rows up to the offset {last_id}"));
+        let finding = format!("{} {cause}", table.description());
+        let rows = format!("rows up to the offset {last_id}");
         let gap = match verdict {
             Verdict::Kept => return false,
             Verdict::Replaced if self.rereads_new_tables => {
@@ -477,7 +481,8 @@ impl Reader {
         if order.is_bulk() {
             return Ok(Some(i64::MAX));
         }
-        let (mut waits, is_recheck) = (self.waits, self.is_recheck);
+        let mut waits = self.waits;
+        let is_recheck = self.is_recheck;
         let select_id = order.select_greatest_id(&table.relation, after.incrementing.filter(|_| table.is_computed));
         // Timestamps are delayed in their bound, and ids by waiting.
         let delay = if select_id.is_none() { std::mem::take(&mut waits.delay) } else { Duration::ZERO };
@@ -494,7 +499,8 @@ impl Reader {
                 (!is_recheck).then(|| now - delay.as_micros() as i64)
             }
         };
-        let (transactions, previous) = (waits.open_transactions(client).await?, state.horizon.settled());
+        let transactions = waits.open_transactions(client).await?;
+        let previous = state.horizon.settled();
         report_stalls(state.horizon.observe(Instant::now(), bound, &transactions, waits), table, batch);
         let settled = state.horizon.settled();
         if state.horizon.is_waiting() {
@@ -551,8 +557,9 @@ impl TableState {
 
 fn report_stalls(stalls: Vec<(&Transaction, Stall)>, table: &Table, batch: &mut SourceBatch) {
     for (transaction, stall) in stalls {
-        let (transaction, table, setting) =
-            (transaction.description(), table.description(), horizon::TRANSACTION_WAIT.name);
+        let transaction = transaction.description();
+        let table = table.description();
+        let setting = horizon::TRANSACTION_WAIT.name;
         match stall {
             Stall::Waiting => tracing::warn!("new rows of {table} wait for {transaction}, which writes to it"),
             Stall::Abandoned => batch.report_gap(format!(

@@ -210,7 +210,8 @@ pub async fn coordinator(cluster: &Cluster, group: &str) -> Result<(BrokerAddres
 
 pub async fn listing(cluster: &Cluster, is_wanted: &(dyn Fn(Kind) -> bool + Sync)) -> Result<Listing, Error> {
     let layout = cluster.layout(Some(Vec::new())).await?;
-    let (mut groups, mut warnings) = (Vec::new(), Vec::new());
+    let mut groups = Vec::new();
+    let mut warnings = Vec::new();
     for (broker, response) in cluster.call_all(&layout, LIST_GROUPS_VERSION, ListGroupsRequest::default()).await {
         match response.and_then(|response| Error::check(response.error_code).map(|()| response.groups)) {
             Ok(listed) => groups.extend(listed.into_iter().map(|group| (group.group_id.to_string(), (broker, group)))),

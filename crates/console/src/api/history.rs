@@ -66,7 +66,8 @@ fn highest(series: Vec<Series>) -> (Vec<Series>, BTreeMap<String, usize>) {
     let peak = |series: &Series| series.values.iter().flatten().copied().fold(0.0, f64::max);
     let mut ranked = Vec::from_iter(series.into_iter().enumerate().map(|(index, it)| (peak(&it), index, it)));
     ranked.sort_by(|(a, ..), (b, ..)| b.total_cmp(a));
-    let (mut shown, mut counts) = (BTreeMap::new(), BTreeMap::<String, usize>::new());
+    let mut shown = BTreeMap::new();
+    let mut counts = BTreeMap::<String, usize>::new();
     for (_, index, series) in ranked {
         let count = counts.entry(series.metric.clone()).or_default();
         if series.subject.node.is_none() {

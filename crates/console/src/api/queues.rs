@@ -40,7 +40,8 @@ pub async fn list(User { cluster, .. }: User, Query(paging): Query<Paging>) -> R
     let offsets =
         BTreeMap::from_iter(offsets.values().flatten().flat_map(|it| &it.groups).map(|it| (it.group_id.as_str(), it)));
     let queues = queues.iter().map(|(name, _)| {
-        let (described, offsets) = (members.get(name.as_str()), offsets.get(name.as_str()));
+        let described = members.get(name.as_str());
+        let offsets = offsets.get(name.as_str());
         let offsets = offsets.and_then(|group| ShareOffsets::from_response(group).ok()).unwrap_or_default();
         json!({
             "name": name,
@@ -63,7 +64,8 @@ pub async fn describe(user: User, State(shared): State<Arc<Shared>>, Query(Named
     let response = cluster.call(&address, DESCRIBE_OFFSETS_VERSION, &ShareOffsets::request(&[&name])).await?;
     let offsets = ShareOffsets::from_response(response.groups.first().ok_or(ClientError::Incomplete)?)?;
     let partitions = offsets.partitions.iter().map(|((topic, index), found)| {
-        let (start, counts) = (found.start_offset.map(Long), found.details.as_ref().map(counts));
+        let start = found.start_offset.map(Long);
+        let counts = found.details.as_ref().map(counts);
         json!({ "topic": topic, "partition": index, "start": start, "counts": counts })
     });
     Ok(Json(json!({

@@ -188,7 +188,8 @@ async fn ranges(cluster: &Cluster, wanted: &Wanted) -> Result<(Ranges, Option<Lo
     let offsets = |timestamp| cluster.offsets(&layout, timestamp, !wanted.read_uncommitted);
     let (starts, ends) = tokio::join!(offsets(EARLIEST), offsets(LATEST));
     let by_time = if let Origin::Time(Long(time)) = wanted.from { &offsets(time.max(0)).await } else { &starts };
-    let (mut ranges, mut logs) = (BTreeMap::new(), Logs::default());
+    let mut ranges = BTreeMap::new();
+    let mut logs = Logs::default();
     for partition in partitions {
         let found = [&starts, by_time, &ends].map(|offsets| lookup(offsets, &wanted.topic, partition));
         let [Some(start), Some(by_time), Some(end)] = found else {
@@ -237,7 +238,9 @@ async fn run(
 ) -> Result<(), Error> {
     let is_backward = wanted.from == Origin::Newest;
     let started = Instant::now();
-    let (mut reported, mut advanced, mut awaited) = (started, started, None);
+    let mut reported = started;
+    let mut advanced = started;
+    let mut awaited = None;
     let mut has_warned = false;
     let mut waits = Waits::default();
     while !scan.is_done() {

@@ -46,7 +46,8 @@ enum Target {
 
 pub async fn preview(User { cluster, name: user, .. }: User, Json(wanted): Json<Wanted>) -> Reply {
     let Wanted { name, topic, partitions, target } = wanted;
-    let (mut admin, mut warnings) = (cluster.admin().await?, Vec::<String>::new());
+    let mut admin = cluster.admin().await?;
+    let mut warnings = Vec::<String>::new();
     let kind = reset::kind_of(&mut admin, &name).await.map_err(cause)?;
     let plan = reset::plan_chosen(&mut admin, &name, kind, topic.as_slice(), &partitions, target.into(), &mut warnings)
         .await
@@ -54,7 +55,9 @@ pub async fn preview(User { cluster, name: user, .. }: User, Json(wanted): Json<
     let basis = reset::basis(&mut admin, kind, &reset::new_offsets(&plan)).await.map_err(cause)?;
     let forecast = forecast::of(Change::Reset { group: name, kind, plan: plan.clone() }, &mut admin, user).await;
     let rows = plan.into_iter().map(|((topic, partition), change)| {
-        let (old, new, end) = (change.old.map(Long), Long(change.new), Long(change.end));
+        let old = change.old.map(Long);
+        let new = Long(change.new);
+        let end = Long(change.end);
         json!({ "topic": topic, "partition": partition, "old": old, "new": new, "end": end })
     });
     Ok(Json(

@@ -55,10 +55,13 @@ pub async fn subjects(
             Err(error) if error.status() == Some(404) => continue,
             latest => latest?,
         };
-        let (format, version, id) = (latest.definition.format, latest.version, latest.id);
+        let format = latest.definition.format;
+        let version = latest.version;
+        let id = latest.id;
         subjects.push(json!({ "name": name, "format": format, "version": version, "id": id, "deleted": is_deleted }));
     }
-    let (level, offers) = (client.global_compatibility().await.ok(), Offers::of(&client, None).await?);
+    let level = client.global_compatibility().await.ok();
+    let offers = Offers::of(&client, None).await?;
     Ok(Json(json!({ "subjects": subjects, "page": page, "compatibility": level, "offers": offers })))
 }
 

@@ -21,7 +21,8 @@ const OPEN_STATES: [&str; 4] = ["Ongoing", "PrepareCommit", "PrepareAbort", "Pre
 pub async fn list(User { cluster, .. }: User) -> Reply {
     let layout = cluster.layout(Some(Vec::new())).await?;
     let request = make!(ListTransactionsRequest { state_filters: OPEN_STATES.map(Into::into).into() });
-    let (mut requests, mut failures) = (BTreeMap::new(), BTreeMap::new());
+    let mut requests = BTreeMap::new();
+    let mut failures = BTreeMap::new();
     for (broker, response) in cluster.call_all(&layout, LIST_TRANSACTIONS_VERSION, request).await {
         match response.and_then(|response| Error::check(response.error_code).map(|()| response.transaction_states)) {
             Ok(listed) if listed.is_empty() => {}

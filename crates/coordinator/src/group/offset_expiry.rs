@@ -79,7 +79,8 @@ impl GroupCoordinator {
             self.emptied.clear();
         }
         self.schedule_retention(now);
-        let (mut records, mut examined) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut examined = 0;
         while let Some(group_id) = self.next_stored_group(last.as_deref()) {
             if records.len() >= MAX_EXPIRED_PER_ROUND || examined >= MAX_EXAMINED_PER_ROUND {
                 self.offset_expiry.last_examined = last;

@@ -89,7 +89,8 @@ mod tests {
 
     /// The interval after moves at these times.
     fn check(times_ms: impl IntoIterator<Item = i64>) -> Option<i64> {
-        let (mut paces, key) = (Paces::default(), ("g".to_owned(), "t".to_owned(), PartitionIndex(0)));
+        let mut paces = Paces::default();
+        let key = ("g".to_owned(), "t".to_owned(), PartitionIndex(0));
         times_ms.into_iter().for_each(|at| paces.on_moved(&key, TimestampMs(at)));
         let interval_ms = paces.of("g")["t"][&key.2].interval_ms();
         paces.on_deleted(&key);

@@ -77,7 +77,8 @@ impl GroupCoordinator {
         if self.consumer_group(&request.group_id).is_some_and(|group| !group.is_empty()) {
             return self.join_consumer_group(token, caller, request, new_member, now);
         }
-        let (is_unknown_member, is_replacement) = (member_id.is_empty(), self.epoch_group(&request.group_id).is_some());
+        let is_unknown_member = member_id.is_empty();
+        let is_replacement = self.epoch_group(&request.group_id).is_some();
         if !self.live.contains_key(request.group_id.as_str()) {
             if !is_unknown_member {
                 return answer(token, join_error(member_id, ErrorCode::UnknownMemberId));
@@ -321,7 +322,8 @@ impl GroupCoordinator {
     fn step(&mut self, group_id: &str, now: Now, body: impl FnOnce(&mut Step<'_>)) -> Decision {
         let Some(group) = self.live.get_mut(group_id) else { return Decision::nothing() };
         let decision = Decision { key: Some(group_id.to_owned()), ..Decision::nothing() };
-        let (timers, history) = (&mut self.timers, &mut self.history);
+        let timers = &mut self.timers;
+        let history = &mut self.history;
         let mut step = Step { group, timers, history, config: &self.config, now, decision };
         body(&mut step);
         if matches!(step.group.state, GroupState::Stable | GroupState::Empty) {

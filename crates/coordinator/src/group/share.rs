@@ -148,7 +148,8 @@ impl GroupCoordinator {
                 };
                 self.observe_heartbeat(&heartbeat, outcome.as_ref().map(|_| !records.is_empty()), now);
                 let response = outcome.unwrap_or_else(|error| {
-                    let (error_code, error_message) = (error.code.code(), Some(error.message.into()));
+                    let error_code = error.code.code();
+                    let error_message = Some(error.message.into());
                     make!(ShareGroupHeartbeatResponse { error_code, error_message })
                 });
                 (ShareResponse::Heartbeat(response), request.group_id.into_string())

@@ -295,14 +295,16 @@ impl Value for Partitions {
 
 impl Value for CurrentAssignment {
     fn read(reader: &mut Reader<'_>) -> Result<Self, RecordError> {
-        let (epoch, previous_epoch) = (reader.i32()?, reader.i32()?);
+        let epoch = reader.i32()?;
+        let previous_epoch = reader.i32()?;
         let state = match reader.array()? {
             [0] => MemberState::Stable,
             [1] => MemberState::UnrevokedPartitions,
             // This is also safe for an unknown state: the member is reconciled at its next heartbeat.
             _ => MemberState::UnreleasedPartitions,
         };
-        let (assigned, revoking) = (read_assigned(reader, epoch)?, read_assigned(reader, epoch)?);
+        let assigned = read_assigned(reader, epoch)?;
+        let revoking = read_assigned(reader, epoch)?;
         skip_tags(reader).map(|()| Self { epoch, previous_epoch, state, assigned, revoking })
     }
 
@@ -324,7 +326,8 @@ impl Value for CurrentAssignment {
 impl Value for ResolvedPattern {
     fn read(reader: &mut Reader<'_>) -> Result<Self, RecordError> {
         let topics = read_array(reader, |reader| reader.compact_string("topic"))?;
-        let (version, timestamp) = (reader.i64()?, TimestampMs(reader.i64()?));
+        let version = reader.i64()?;
+        let timestamp = TimestampMs(reader.i64()?);
         skip_tags(reader).map(|()| Self { topics, version, timestamp })
     }
 

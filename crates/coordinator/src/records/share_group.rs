@@ -70,7 +70,8 @@ impl ShareGroupRecord {
     /// Returns the group id and the record; `None` for a record of another kind.
     pub fn decode(record: &LogRecord) -> Result<Option<(String, Self)>, RecordError> {
         let mut key = Reader(&record.key);
-        let (kind, group_id) = (key.i16()?, key.string("group"));
+        let kind = key.i16()?;
+        let group_id = key.string("group");
         let decoded = match kind {
             GROUP_METADATA => Self::Group(decode_value(record)?),
             MEMBER_METADATA => Self::Member(key.string("member")?, decode_value(record)?),
@@ -125,7 +126,8 @@ impl Default for GroupMetadata {
 
 impl Value for GroupMetadata {
     fn read(reader: &mut Reader<'_>) -> Result<Self, RecordError> {
-        let (epoch, topics_hash) = (reader.i32()?, reader.i64()?);
+        let epoch = reader.i32()?;
+        let topics_hash = reader.i64()?;
         skip_tags(reader).map(|()| Self { epoch, topics_hash })
     }
 
@@ -158,7 +160,9 @@ impl Value for MemberMetadata {
 
 impl Value for Assignment {
     fn read(reader: &mut Reader<'_>) -> Result<Self, RecordError> {
-        let (epoch, previous_epoch, [_state]) = (reader.i32()?, reader.i32()?, reader.array()?);
+        let epoch = reader.i32()?;
+        let previous_epoch = reader.i32()?;
+        let [_state] = reader.array()?;
         Ok(Self { epoch, previous_epoch, partitions: Partitions::read(reader)? })
     }
 
@@ -173,7 +177,8 @@ impl Value for Assignment {
 impl Value for StoredPartition {
     fn read(reader: &mut Reader<'_>) -> Result<Self, RecordError> {
         let leader_epoch = LeaderEpoch(reader.i32()?);
-        let (owner, sequence) = (reader.i64()?.cast_unsigned(), reader.i64()?.cast_unsigned());
+        let owner = reader.i64()?.cast_unsigned();
+        let sequence = reader.i64()?.cast_unsigned();
         let length = reader.array_length(true)?;
         let snapshot = (length > 0).then(|| Snapshot::decode(reader.take(length)?)).transpose()?;
         let paged_end = Offset(read_tag_zero(reader, Reader::i64)?.unwrap_or(0));

@@ -148,7 +148,8 @@ impl StreamsGroupRecord {
     /// Returns the group id and the record; `None` for a record of another kind.
     pub fn decode(record: &LogRecord) -> Result<Option<(String, Self)>, RecordError> {
         let mut key = Reader(&record.key);
-        let (kind, group_id) = (key.i16()?, key.string("group"));
+        let kind = key.i16()?;
+        let group_id = key.string("group");
         let decoded = match kind {
             GROUP_METADATA => Self::GroupMetadata(decode_value(record)?),
             TOPOLOGY => Self::Topology(decode_value(record)?.map(Arc::new)),
@@ -203,8 +204,10 @@ impl Topology {
 
 impl Value for GroupMetadata {
     fn read(reader: &mut Reader<'_>) -> Result<Self, RecordError> {
-        let (epoch, topics_hash) = (reader.i32()?, reader.i64()?);
-        let (mut validated_topology_epoch, mut assignment_configs) = (NO_TOPOLOGY, Pairs::new());
+        let epoch = reader.i32()?;
+        let topics_hash = reader.i64()?;
+        let mut validated_topology_epoch = NO_TOPOLOGY;
+        let mut assignment_configs = Pairs::new();
         reader.tagged_fields(|tag, mut field| {
             match (tag, field.0) {
                 (0, _) => validated_topology_epoch = field.i32()?,
@@ -281,14 +284,16 @@ impl Value for Tasks {
 /// Unlike Kafka, this stores the assignment epochs of standby tasks too. Kafka's readers ignore them.
 impl Value for CurrentAssignment<Task> {
     fn read(reader: &mut Reader<'_>) -> Result<Self, RecordError> {
-        let (epoch, previous_epoch) = (reader.i32()?, reader.i32()?);
+        let epoch = reader.i32()?;
+        let previous_epoch = reader.i32()?;
         let state = match reader.array()? {
             [1] => MemberState::Stable,
             [2] => MemberState::UnrevokedPartitions,
             // This is also safe for an unknown state: the member is reconciled at its next heartbeat.
             _ => MemberState::UnreleasedPartitions,
         };
-        let (assigned, revoking) = (read_tasks(reader, epoch.max(0))?, read_tasks(reader, epoch.max(0))?);
+        let assigned = read_tasks(reader, epoch.max(0))?;
+        let revoking = read_tasks(reader, epoch.max(0))?;
         skip_tags(reader).map(|()| Self { epoch, previous_epoch, state, assigned, revoking })
     }
 
@@ -333,7 +338,8 @@ impl Value for Topology {
 /// Patterns of source topics are refused, so their lists are empty.
 impl Value for Subtopology {
     fn read(reader: &mut Reader<'_>) -> Result<Self, RecordError> {
-        let (source_topics, _patterns) = (read_names(reader)?, read_names(reader)?);
+        let source_topics = read_names(reader)?;
+        let _patterns = read_names(reader)?;
         let subtopology = Self {
             source_topics,
             changelog_topics: read_array(reader, InternalTopic::read)?,
@@ -378,7 +384,9 @@ impl Value for InternalTopic {
 impl Value for CopartitionGroup {
     fn read(reader: &mut Reader<'_>) -> Result<Self, RecordError> {
         let mut indexes = || read_array::<i16, Vec<i16>>(reader, Reader::i16);
-        let (source_topics, _patterns, repartition_source_topics) = (indexes()?, indexes()?, indexes()?);
+        let source_topics = indexes()?;
+        let _patterns = indexes()?;
+        let repartition_source_topics = indexes()?;
         skip_tags(reader).map(|()| Self { source_topics, repartition_source_topics })
     }
 

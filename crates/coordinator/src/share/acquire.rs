@@ -173,7 +173,8 @@ impl Selection<'_> {
     /// A record that crashes its consumer fails all records delivered with it. From half the delivery limit on, each
     /// delivery therefore has half as many records, and the last one has a single record (KAFKA-17541).
     fn isolate_if_failing(&mut self, run: &Run, batch_length: i64) -> ControlFlow<()> {
-        let (count, limit) = (run.delivery_count, self.config.delivery_limit);
+        let count = run.delivery_count;
+        let limit = self.config.delivery_limit;
         let halvings = count - (limit - limit / 2).max(2) + 1;
         let is_last = count > 0 && count >= limit - 1;
         if !is_last && (self.chosen.is_isolated || halvings < 1) {
@@ -184,7 +185,8 @@ impl Selection<'_> {
         }
         // Kafka halves the range that was first acquired. A run is what is left of that after the earlier halvings.
         let most = if self.demand.is_exact { self.demand.max_records } else { i64::MAX };
-        let (left, first) = (length(&run.offsets).min(most), batch_length.min(most));
+        let left = length(&run.offsets).min(most);
+        let first = batch_length.min(most);
         let share = if is_last { 1 } else { (left / 2).max(first >> halvings.min(62)) };
         self.demand.max_records = self.demand.max_records.min(share.max(1));
         (self.demand.is_exact, self.chosen.is_isolated) = (true, true);
@@ -196,8 +198,8 @@ impl Selection<'_> {
         let wanted = if self.demand.is_exact { self.demand.max_records - self.chosen.record_count } else { i64::MAX };
         let count = length(offsets).min(wanted).min(most).min(self.lock_limit() - self.locks).max(0);
         if count > 0 {
-            let (offsets, delivery_count) =
-                (offsets.start..offsets.start.plus(count), earlier_deliveries.saturating_add(1));
+            let offsets = offsets.start..offsets.start.plus(count);
+            let delivery_count = earlier_deliveries.saturating_add(1);
             self.chosen.ranges.push(Acquired { offsets, delivery_count, batch });
             self.chosen.record_count += count;
             self.locks += count;

@@ -54,8 +54,10 @@ impl DeadLetterBatch {
 
     /// Returns false if the batch is full. The first dead letter is always added.
     pub fn add(&mut self, source: &Source, letter: DeadLetter, record: Option<&Record>) -> bool {
-        let (partition, offset) = (source.partition.to_string(), letter.offset.to_string());
-        let (delivery_count, topic_id) = (letter.delivery_count.to_string(), source.topic_id.0.to_string());
+        let partition = source.partition.to_string();
+        let offset = letter.offset.to_string();
+        let delivery_count = letter.delivery_count.to_string();
+        let topic_id = source.topic_id.0.to_string();
         let message = match letter.cause {
             Cause::Rejected => "Offset rejected by client.",
             Cause::DeliveryLimit => "Offset delivery count exceeded the threshold.",

@@ -179,11 +179,13 @@ impl PagedState<'_> {
 
     /// Chooses the slots of the pages that differ from the stored ones. A page keeps its slot while it has runs.
     fn place(&self, pages: BTreeMap<Offset, Vec<Run>>) -> Vec<(i64, Option<Page>)> {
-        let (mut records, mut unused) = (Vec::new(), self.pages.unused_slots());
+        let mut records = Vec::new();
+        let mut unused = self.pages.unused_slots();
         for (start, runs) in pages {
             let mut slots = self.pages.starting_in(page_of(start)).map(|(_, slot)| slot);
             if !runs.is_empty() {
-                let (slot, page) = (slots.next().or_else(|| unused.next()).expect("slots do not end"), Page(runs));
+                let slot = slots.next().or_else(|| unused.next()).expect("slots do not end");
+                let page = Page(runs);
                 if self.pages.by_slot.get(&slot) != Some(&page) {
                     records.push((slot, Some(page)));
                 }

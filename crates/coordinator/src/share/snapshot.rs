@@ -77,7 +77,8 @@ impl Snapshot {
     }
 
     pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, RecordError> {
-        let (leader_epoch, end_offset) = (LeaderEpoch(reader.i32()?), Offset(reader.varlong()?));
+        let leader_epoch = LeaderEpoch(reader.i32()?);
+        let end_offset = Offset(reader.varlong()?);
         let totals =
             Totals { dead_lettered: reader.varlong()?, discarded: reader.varlong()?, deleted: reader.varlong()? };
         Ok(Self { leader_epoch, runs: read_runs(reader, end_offset)?, end_offset, totals })
@@ -150,7 +151,8 @@ pub(super) fn put_runs(bytes: &mut Vec<u8>, runs: &[Run]) {
 
 /// Fails if a run ends beyond `limit`.
 pub(super) fn read_runs(reader: &mut Reader<'_>, limit: Offset) -> Result<Vec<Run>, RecordError> {
-    let (mut runs, mut position) = (Vec::new(), Offset(0));
+    let mut runs = Vec::new();
+    let mut position = Offset(0);
     for _ in 0..reader.varlong()? {
         let offsets = read_range(reader, &mut position, limit)?;
         let delivery_count = reader.varlong()?.try_into().map_err(|_| RecordError::InvalidLength)?;

@@ -199,7 +199,8 @@ fn back_offs_stop_a_partition_only_at_its_limit_and_that_is_reported() {
         let mut queue = Queue::new(1_000_000);
         (queue.config.backoff_ms, queue.config.stores_changes) = (1000, stores_changes);
         let problem = |queue: &Queue| {
-            let (end_offset, delayed) = (Offset(1_000_000), queue.partition.delayed());
+            let end_offset = Offset(1_000_000);
+            let delayed = queue.partition.delayed();
             let summary = queue.partition.snapshot(LeaderEpoch(0), queue.now).summary();
             summary.backoff_problem(&LeaderReport { end_offset, delayed, ..LeaderReport::default() }, &queue.config)
         };
@@ -244,10 +245,12 @@ fn a_snapshot_keeps_its_encoding_and_a_damaged_one_is_refused() {
 
 #[test]
 fn an_oversized_dead_letter_is_compressed_and_sent_alone() {
-    let (group_id, topic) = ("workers".to_owned(), "jobs".to_owned());
+    let group_id = "workers".to_owned();
+    let topic = "jobs".to_owned();
     let source =
         Source { group_id, topic, topic_id: TopicId::ZERO, partition: PartitionIndex(0), copies_records: true };
-    let (offset, timestamp) = (Offset(7), TimestampMs(1));
+    let offset = Offset(7);
+    let timestamp = TimestampMs(1);
     let record = Record { offset, timestamp, key: None, value: Some(vec![0; 10_000].into()), headers: Vec::new() };
     let letter = DeadLetter { offset, delivery_count: 1, cause: Cause::Rejected };
     let mut letters = DeadLetterBatch::new(1000, timestamp);

@@ -103,7 +103,8 @@ impl Update {
         if reader.0.is_empty() {
             return Ok(Self { snapshot, base: 0, allows_pages: false, ranges: Vec::from([ALL_OFFSETS]) });
         }
-        let (base, mut position) = (reader.varlong()?.cast_unsigned(), Offset(0));
+        let base = reader.varlong()?.cast_unsigned();
+        let mut position = Offset(0);
         let ranges = (0..reader.varlong()?).map(|_| read_range(&mut reader, &mut position, ALL_OFFSETS.end));
         let update = Self { snapshot, base, allows_pages: true, ranges: ranges.collect::<Result<_, _>>()? };
         match update.outside_ranges(&update.snapshot.runs).is_empty() {

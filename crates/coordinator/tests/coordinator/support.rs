@@ -442,14 +442,18 @@ fn show(response: &GroupResponse) -> String {
                     format!("{}@{host}:{assignment}{subscribed}", member.member_id)
                 });
                 let members = members.collect::<Vec<_>>().join(" ");
-                let (id, state, kind) = (&group.group_id, &group.group_state, &group.protocol_type);
+                let id = &group.group_id;
+                let state = &group.group_state;
+                let kind = &group.protocol_type;
                 format!("{} {id} {state} {kind} {} [{members}]", error(group.error_code), group.protocol_data)
             });
             groups.collect::<Vec<_>>().join(", ")
         }
         GroupResponse::ListGroups(groups) => {
             let groups = groups.iter().map(|group| {
-                let (id, state, kind) = (&group.group_id, &group.group_state, &group.protocol_type);
+                let id = &group.group_id;
+                let state = &group.group_state;
+                let kind = &group.protocol_type;
                 format!("{id} {state} {} {:?}", group.group_type, kind.as_str())
             });
             format!("[{}]", groups.collect::<Vec<_>>().join(", "))

@@ -29,7 +29,8 @@ fn simulate(work: impl Future<Output = turmoil::Result> + 'static) {
 async fn step(random: &mut Generator, storage: &mut RaftStorage, before: &RaftState) -> (RaftState, io::Result<()>) {
     let mut after = before.clone();
     let last = before.entries.last().copied().or(before.snapshot);
-    let (term, next) = (last.map_or(1, |(term, _)| term), last.map_or(0, |(_, index)| index + 1));
+    let term = last.map_or(1, |(term, _)| term);
+    let next = last.map_or(0, |(_, index)| index + 1);
     let result = match random.below(10) {
         // Raft stores its vote for a term before it appends entries of that term.
         choice if choice < 3 || before.vote.is_none() => {
@@ -40,7 +41,8 @@ async fn step(random: &mut Generator, storage: &mut RaftStorage, before: &RaftSt
         }
         3..8 => {
             let voted = before.vote.map_or(term, |(term, _)| term);
-            let (term, end) = ((term + random.below(2)).min(voted), next + 1 + random.below(4));
+            let term = (term + random.below(2)).min(voted);
+            let end = next + 1 + random.below(4);
             after.entries.extend((next..end).map(|index| (term, index)));
             storage.append(term, next..end).await
         }

@@ -29,7 +29,8 @@ fn of_id(id: Subject, mut takeovers: Vec<(Point, &Client)>, now_ms: i64) -> Opti
     takeovers.sort_by_key(|(point, _)| point.time_ms);
     let points = Vec::from_iter(takeovers.iter().map(|(point, _)| *point));
     let episode = episodes::latest(&points, MAX_GAP_MS);
-    let (first_ms, last_ms) = (episode.first()?.time_ms, episode.last()?.time_ms);
+    let first_ms = episode.first()?.time_ms;
+    let last_ms = episode.last()?.time_ms;
     let count: f64 = episode.iter().map(|point| point.value).sum();
     if count < MIN_TAKEOVERS || first_ms == last_ms || now_ms - last_ms > MAX_GAP_MS {
         return None;
@@ -38,7 +39,8 @@ fn of_id(id: Subject, mut takeovers: Vec<(Point, &Client)>, now_ms: i64) -> Opti
     let latest = clients.next()?;
     let (who, details) = match clients.find(|client| *client != latest) {
         Some(other) => {
-            let (first, second) = (latest.min(other).to_string(), latest.max(other).to_string());
+            let first = latest.min(other).to_string();
+            let second = latest.max(other).to_string();
             (format!("{first} and {second}"), vec![(WRITER, first), (OTHER_WRITER, second)])
         }
         None => (format!("two producers of {latest}"), vec![(WRITER, latest.to_string())]),

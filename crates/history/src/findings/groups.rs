@@ -303,7 +303,8 @@ impl Watch {
 
     fn questions(&self, now_ms: i64) -> Questions {
         let mut due = vec![];
-        let (mut written_topics, mut abandoned_topics) = (vec![], vec![]);
+        let mut written_topics = vec![];
+        let mut abandoned_topics = vec![];
         for (group_id, group) in &self.groups {
             for (partition, progress) in &group.partitions {
                 if let Some(consumer) = progress.consumer_to_ask_about(now_ms) {

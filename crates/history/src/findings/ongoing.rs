@@ -147,7 +147,8 @@ mod tests {
 
     #[test]
     fn a_finding_that_flickers_begins_and_ends_once() {
-        let (mut ongoing, mut messages) = (Ongoing::default(), vec![]);
+        let mut ongoing = Ongoing::default();
+        let mut messages = vec![];
         for round in 0..10 {
             let findings = if [0, 1, 4].contains(&round) { vec![finding("g")] } else { vec![] };
             let events = ongoing.update(findings, round * 10_000);

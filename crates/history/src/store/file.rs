@@ -109,7 +109,8 @@ pub fn load(mut file: impl Read) -> Store {
 }
 
 fn read_frame(file: &mut impl Read) -> Option<(u32, Vec<u8>)> {
-    let (mut length, mut crc) = ([0; 4], [0; 4]);
+    let mut length = [0; 4];
+    let mut crc = [0; 4];
     file.read_exact(&mut length).ok()?;
     file.read_exact(&mut crc).ok()?;
     let length = u32::from_be_bytes(length) as usize;
@@ -152,7 +153,9 @@ fn take_entry(
 ) -> Option<()> {
     match *bytes.next()? {
         SERIES => {
-            let (number, metric, subject) = (varint::take(bytes)?, take_metric(bytes)?, take_subject(bytes)?);
+            let number = varint::take(bytes)?;
+            let metric = take_metric(bytes)?;
+            let subject = take_subject(bytes)?;
             let mut series = metric.map(Series::new);
             for tier in 0..TIERS.len() {
                 let runs = take_runs(bytes)?;
@@ -163,13 +166,15 @@ fn take_entry(
             loaded.extend(series.map(|series| (number, (subject, series))));
         }
         SAMPLES => {
-            let (number, runs) = (varint::take(bytes)?, take_runs(bytes)?);
+            let number = varint::take(bytes)?;
+            let runs = take_runs(bytes)?;
             if let Some((_, series)) = loaded.get_mut(&number) {
                 runs.into_iter().for_each(|run| series.tracks[0].push(run));
             }
         }
         LEFT_OUT => {
-            let (metric, last) = (take_metric(bytes)?, varint::take_signed(bytes)?);
+            let metric = take_metric(bytes)?;
+            let last = varint::take_signed(bytes)?;
             store.left_out.extend(metric.map(|metric| (metric.name, last.clamp(0, MAX_INTERVAL))));
         }
         _ => return None,
@@ -190,7 +195,8 @@ fn put_runs(frame: &mut Vec<u8>, runs: &[Run]) {
 }
 
 fn take_runs(bytes: &mut Iter<'_, u8>) -> Option<Vec<Run>> {
-    let (count, end) = (varint::take(bytes)?, varint::take_signed(bytes).filter(|end| *end <= MAX_INTERVAL)?);
+    let count = varint::take(bytes)?;
+    let end = varint::take_signed(bytes).filter(|end| *end <= MAX_INTERVAL)?;
     let mut successor = Run { start: end, end, value: 0 };
     let mut runs = vec![];
     for _ in 0..count {
@@ -221,7 +227,9 @@ fn put_subject(frame: &mut Vec<u8>, subject: &Subject) {
 fn take_subject(bytes: &mut Iter<'_, u8>) -> Option<Subject> {
     let node = take_text(bytes)?.and_then(|text| text.parse().ok());
     let partition = take_text(bytes)?.and_then(|text| text.parse().ok());
-    let (group, topic, label) = (take_text(bytes)?, take_text(bytes)?, take_text(bytes)?);
+    let group = take_text(bytes)?;
+    let topic = take_text(bytes)?;
+    let label = take_text(bytes)?;
     let client = match take_text(bytes)? {
         Some(user) => Some(Box::new(Client { user, address: take_text(bytes)??, client_id: take_text(bytes)?? })),
         None => None,

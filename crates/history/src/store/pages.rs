@@ -35,7 +35,8 @@ impl Store {
     #[must_use]
     pub fn page(&self, request: &Request) -> Option<Page> {
         let Grid { start_ms, step_ms, points } = request.grid;
-        let (start, step) = (start_ms / INTERVAL_MS, step_ms / INTERVAL_MS);
+        let start = start_ms / INTERVAL_MS;
+        let step = step_ms / INTERVAL_MS;
         let is_valid = STEPS.contains(&step) && (0..MAX_INTERVAL).contains(&start) && start % step == 0;
         if !is_valid || points > MAX_POINTS {
             return None;

@@ -102,12 +102,14 @@ impl Series {
                 break;
             }
             for run in track.since(covered / tier.width) {
-                let (run_start, run_end) = (run.start * tier.width, end.min(run.end * tier.width));
+                let run_start = run.start * tier.width;
+                let run_end = end.min(run.end * tier.width);
                 if run_end <= run_start {
                     break;
                 }
                 for slot in run_start / width..=(run_end - 1) / width {
-                    let (slot_start, slot_end) = (slot * width, end.min((slot + 1) * width));
+                    let slot_start = slot * width;
+                    let slot_end = end.min((slot + 1) * width);
                     let value = run.value as f64;
                     if self.metric.keeps_peaks {
                         slots.entry(slot).and_modify(|peak| *peak = peak.max(value)).or_insert(value);

@@ -53,7 +53,8 @@ fn a_longer_interval_has_the_mean_rate_the_highest_latency_and_the_last_size() {
 
 #[test]
 fn a_week_is_kept_in_little_memory_and_survives_in_the_file() {
-    let (mut store, mut file) = (Store::default(), vec![]);
+    let mut store = Store::default();
+    let mut file = vec![];
     for round in 0..8 * DAY {
         record(&mut store, round, &[(NODE_PRODUCE_MS, (round / DAY * 10 + round % 7) as f64)]);
         if round % 6 == 5 {
@@ -73,7 +74,8 @@ fn a_week_is_kept_in_little_memory_and_survives_in_the_file() {
 
 #[test]
 fn a_damaged_file_loses_values_and_invents_none() {
-    let (mut store, mut file) = (Store::default(), vec![]);
+    let mut store = Store::default();
+    let mut file = vec![];
     for round in 0..5 {
         record(&mut store, round, &[(NODE_CPU, round as f64)]);
         save(&mut store, &mut file);
@@ -96,7 +98,8 @@ fn a_damaged_file_loses_values_and_invents_none() {
 #[test]
 fn a_clock_that_is_wrong_for_a_minute_deletes_nothing() {
     for jump in [-1000 * DAY, 1000 * DAY] {
-        let (mut store, mut file) = (Store::default(), vec![]);
+        let mut store = Store::default();
+        let mut file = vec![];
         for round in 0..200 {
             let clock = if (58..64).contains(&round) { round + jump } else { round };
             record(&mut store, clock, &[(NODE_CPU, round as f64)]);

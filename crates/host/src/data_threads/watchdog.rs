@@ -91,7 +91,8 @@ mod tests {
     fn occupied(name: &str, computes: bool) -> (DataThread, Sender<()>) {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).thread_name(name).build().expect("a runtime");
-        let ((running, stopped), (started, has_started)) = (channel(), channel());
+        let (running, stopped) = channel();
+        let (started, has_started) = channel();
         runtime.spawn(async move {
             started.send(()).expect("the other thread runs");
             while computes && stopped.try_recv() == Err(TryRecvError::Empty) {}

@@ -398,7 +398,8 @@ pub fn rename(from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<()> {
         return Err(io::ErrorKind::DirectoryNotEmpty.into());
     }
     state.begin_change(Kind::Entry)?;
-    let (from, to) = ((from_directory, from_name.to_owned()), (to_directory, to_name.to_owned()));
+    let from = (from_directory, from_name.to_owned());
+    let to = (to_directory, to_name.to_owned());
     state.change_entries(EntryChange::Rename { from, to, node })?;
     state.end_change()
 }

@@ -41,7 +41,8 @@ impl State {
     pub(super) fn drop_unsynced(&mut self, node: NodeId) -> std::io::Result<()> {
         let survival = self.draw_survival();
         let file = self.file_mut(node)?;
-        let (unsynced, mut durable) = (std::mem::take(&mut file.unsynced), std::mem::take(&mut file.durable));
+        let unsynced = std::mem::take(&mut file.unsynced);
+        let mut durable = std::mem::take(&mut file.durable);
         self.apply_some(&unsynced, &mut durable, survival);
         self.file_mut(node)?.durable = durable;
         Ok(())

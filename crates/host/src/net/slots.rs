@@ -124,7 +124,8 @@ mod tests {
     #[tokio::test]
     async fn the_oldest_unprotected_connection_is_evicted() {
         let mut slots = Slots::new(2);
-        let (first, second) = (slots.take().await, slots.take().await);
+        let first = slots.take().await;
+        let second = slots.take().await;
         let protection = first.protect().unwrap();
         assert!(second.protect().is_none(), "half of the slots are protected");
         let third = take_from(&mut slots, second).await;

@@ -29,7 +29,8 @@ macro_rules! contract {
 
             #[test]
             fn writeback_and_eviction_keep_unflushed_data() {
-                let (file, mut buffer) = (unlinked_file(b"record"), [0; 6]);
+                let file = unlinked_file(b"record");
+                let mut buffer = [0; 6];
                 os::start_writeback(&file, 0, 6);
                 os::drop_from_cache(&file, 0, NonZeroU64::new(6).unwrap()).unwrap();
                 file.read_exact_at(&mut buffer, 0).unwrap();
@@ -56,7 +57,8 @@ macro_rules! contract {
                 let file = unlinked_file(&contents);
                 let (sender, mut receiver) = UnixStream::pair().unwrap();
                 sender.set_nonblocking(true).unwrap();
-                let (mut position, mut received) = (7, vec![]);
+                let mut position = 7;
+                let mut received = vec![];
                 loop {
                     match os::send_file(&sender, &file, position, 300_000) {
                         Ok(0) => break,

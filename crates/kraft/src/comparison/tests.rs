@@ -29,7 +29,8 @@ struct Replica {
 
 impl Replica {
     fn of(entries: &[Entry]) -> Self {
-        let (end, entries) = (entries.len() as i64, (0..).zip(entries.iter().copied()).collect());
+        let end = entries.len() as i64;
+        let entries = (0..).zip(entries.iter().copied()).collect();
         Self { entries, epochs: vec![], start: 0, end, cleaned_below: i64::MAX }
     }
 
@@ -68,7 +69,8 @@ impl Replica {
 
     /// Tombstones expire below `horizon`, and so do markers without records.
     fn compact(&mut self, end: i64, horizon: i64) {
-        let (end, mut open) = (self.stable_end(end), BTreeSet::new());
+        let end = self.stable_end(end);
+        let mut open = BTreeSet::new();
         let last = self.last(end);
         self.entries.retain(|offset, entry| match *entry {
             _ if end <= *offset => true,
@@ -111,7 +113,8 @@ impl Replica {
                 batch
             }
             Entry::Marker { producer, commits } => {
-                let (mut batch, kinds) = (of(plain, producer).control(), [ControlKind::Abort, ControlKind::Commit]);
+                let mut batch = of(plain, producer).control();
+                let kinds = [ControlKind::Abort, ControlKind::Commit];
                 batch.append_control(TimestampMs(0), kinds[usize::from(commits)], &[]);
                 batch
             }
@@ -130,7 +133,8 @@ fn differences_with(logs: &[Replica], summary: impl Fn(&Replica) -> Summary) -> 
     let positions = |log: &Replica| {
         Vec::from_iter(replicas.boundaries().iter().map(|offset| log.entries.range(..offset.value()).count() as u64))
     };
-    let (mut lacks, mut keys) = (Lacks::new(), KeyComparison::new(&replicas));
+    let mut lacks = Lacks::new();
+    let mut keys = KeyComparison::new(&replicas);
     replicas.compare_sizes(&logs.iter().map(|(id, log)| (*id, positions(log))).collect(), &mut lacks);
     while replicas.needs_keys()
         && let Some(wanted) = Some(keys.advance(&mut lacks)).filter(|wanted| !wanted.is_empty())
@@ -174,7 +178,8 @@ proptest! {
     ) {
         let mut replicas = [(); 2].map(|()| Replica::of(&entries));
         replicas.iter_mut().zip(ends).for_each(|(replica, end)| replica.compact(end, horizon));
-        let ([intact, other], lost) = (replicas, start..start + count);
+        let [intact, other] = replicas;
+        let lost = start..start + count;
         let damaged = intact.clone().without(lost.clone());
         let is_changed = damaged.table() != other.table();
         let found = differences(&[damaged, other]);
@@ -190,7 +195,8 @@ proptest! {
     fn a_replica_that_is_behind_reveals_every_lost_value_that_it_has(
         entries in entries(), end in 0..43_i64, lag in 0..43_i64, lost in 0..42_i64
     ) {
-        let (mut damaged, behind) = (Replica::of(&entries), Replica::of(&entries[..lag as usize]));
+        let mut damaged = Replica::of(&entries);
+        let behind = Replica::of(&entries[..lag as usize]);
         damaged.compact(end, 0);
         let is_needed = lost < lag && damaged.table().values().any(|(offset, _)| *offset == lost);
         let found = differences(&[damaged.without(lost..lost + 1), behind]);

@@ -65,7 +65,8 @@ impl Translator {
 
     /// The value for Kafka, or `None` to drop the config. `owner` is, for example, `topic orders`.
     pub fn translate(&mut self, owner: &str, config: &ConfigDef, text: &str) -> Option<String> {
-        let (name, release) = (config.name, self.release);
+        let name = config.name;
+        let release = self.release;
         // Vltava starts with any value of a setting that it ignores.
         let value = config.parse(text).ok()?;
         let is_default = config.default.map_or(text.trim().is_empty(), |it| config.parse(it).as_ref() == Ok(&value));

@@ -122,7 +122,8 @@ impl Stopped<'_> {
             if logs.any(|log| keeps_deleted_records(self.image, id, log)) {
                 let offset = self.log(partition.leader, id).expect("a leader has a log").first_offset().value();
                 // No character of a topic's name needs an escape.
-                let (topic, index) = (topic_name(self.image, id.topic_id), id.partition);
+                let topic = topic_name(self.image, id.topic_id);
+                let index = id.partition;
                 entries.push(format!(r#"{{"topic":"{topic}","partition":{index},"offset":{offset}}}"#));
             }
         }
@@ -130,7 +131,8 @@ impl Stopped<'_> {
     }
 
     fn elect_leaders(&self, findings: &mut Findings) -> Option<BTreeMap<TopicPartition, Partition>> {
-        let (mut partitions, mut leaderless) = (BTreeMap::new(), vec![]);
+        let mut partitions = BTreeMap::new();
+        let mut leaderless = vec![];
         for (id, partition) in self.image.partitions() {
             match self.leader(id, partition) {
                 Some(leader) => _ = partitions.insert(id, self.led_by(leader, id, partition)),
@@ -265,7 +267,8 @@ impl Stopped<'_> {
             ("segment.bytes", "104857600"),
         ];
         for (name, value) in configs {
-            let (name, value) = (name.to_owned(), Some(value.to_owned()));
+            let name = name.to_owned();
+            let value = Some(value.to_owned());
             image.replay(&MetadataRecord::Config { resource: ConfigResource::Topic(topic_id), name, value });
         }
     }
@@ -283,7 +286,8 @@ fn batches_of(
     epoch: LeaderEpoch,
     now: TimestampMs,
 ) -> Vec<u8> {
-    let (mut bytes, mut next_offset) = (vec![], base_offset);
+    let mut bytes = vec![];
+    let mut next_offset = base_offset;
     let mut records = records.iter().peekable();
     while records.peek().is_some() {
         let mut batch = BatchBuilder::new().base_offset(next_offset).leader_epoch(epoch);

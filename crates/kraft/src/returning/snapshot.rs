@@ -64,7 +64,8 @@ pub(super) fn encode(snapshot: &Snapshot<'_>, end: LogEnd, now: TimestampMs) -> 
 
 impl Snapshot<'_> {
     fn records(&self) -> Vec<LogRecord> {
-        let (image, levels) = (self.image, self.feature_levels());
+        let image = self.image;
+        let levels = self.feature_levels();
         let mut records = Vec::from_iter(levels.iter().map(|(name, level)| Writer::of(12, 0).text(name).i16(*level)));
         let brokers = image.brokers.values().filter(|broker| broker.is_broker);
         records.extend(brokers.map(|broker| registration(broker, &levels)));
@@ -137,14 +138,17 @@ fn registration(broker: &BrokerRegistration, levels: &[(&str, i16)]) -> Writer {
         let min_level = if *name == features::METADATA_VERSION.name { MIN_METADATA_LEVEL } else { 0 };
         record = record.text(name).i16(min_level).i16(*level).no_tags();
     }
-    let (is_fenced, is_in_controlled_shutdown) = (1, 0);
+    let is_fenced = 1;
+    let is_in_controlled_shutdown = 0;
     record = record.nullable_text(broker.rack.as_deref()).i8(is_fenced).i8(is_in_controlled_shutdown);
     Writer { first_tag: Some(Writer::default().directories(&broker.log_dirs).bytes), ..record }
 }
 
 fn partition(id: TopicPartition, partition: &Partition) -> Writer {
     let Partition { replicas, directories, leader, leader_epoch, partition_epoch } = partition;
-    let (isr, removing, adding) = ([*leader], [], []);
+    let isr = [*leader];
+    let removing = [];
+    let adding = [];
     let record = Writer::of(3, 2).i32(id.partition.0).uuid(id.topic_id.0);
     let record = record.brokers(replicas).brokers(&isr).brokers(&removing).brokers(&adding);
     record.i32(leader.0).i32(leader_epoch.0).i32(partition_epoch.0).directories(directories)

@@ -34,7 +34,8 @@ impl Cluster {
         (image.term, image.offset) = (3, MetadataOffset(40));
         let mut nodes = BTreeMap::new();
         for (id, (epoch, end_offset)) in (1..).zip(logs) {
-            let (broker_id, broker_epoch) = (BrokerId(id), BrokerEpoch(100 + i64::from(id)));
+            let broker_id = BrokerId(id);
+            let broker_epoch = BrokerEpoch(100 + i64::from(id));
             let directory_id = DirectoryId(Uuid([id as u8; 16]));
             let peer = Endpoint { host: "h".to_owned(), port: 40_000, security_protocol: "SASL_SSL".to_owned() };
             image.replay(&MetadataRecord::RegisterBroker(BrokerRegistration {
@@ -51,7 +52,8 @@ impl Cluster {
             }));
             let epochs = EpochCache::from_entries([EpochEntry { epoch: LeaderEpoch(epoch), start_offset: Offset(0) }]);
             let log = Log { directory_id, end_offset: Offset(end_offset), epochs, ..Log::default() };
-            let (directory_ids, clean_epoch) = (vec![directory_id], Some(broker_epoch));
+            let directory_ids = vec![directory_id];
+            let clean_epoch = Some(broker_epoch);
             nodes.insert(
                 broker_id,
                 Node { directory_ids, clean_epoch, logs: [(ORDERS, log)].into(), ..Node::default() },
@@ -162,7 +164,8 @@ fn the_import_reads_back_what_the_snapshot_has() {
         values: [(QuotaKey::ProducerByteRate, QuotaValue(1e6)), (QuotaKey::RequestPercentage, QuotaValue(0.5))].into(),
     };
     let credential = ScramCredential { salt: vec![1; 200], iterations: 4096, stored_key: vec![2], server_key: vec![3] };
-    let (user, credential) = ("a".to_owned(), Some(credential));
+    let user = "a".to_owned();
+    let credential = Some(credential);
     cluster.image.replay_all(&[
         acl("*"),
         acl("10.0.0.0/8"),
@@ -174,7 +177,8 @@ fn the_import_reads_back_what_the_snapshot_has() {
         MetadataRecord::InitialUsersStored,
         MetadataRecord::ProducerIds { broker_id: BrokerId(1), broker_epoch: BrokerEpoch(1), next: ProducerId(1 << 40) },
     ]);
-    let (before, after) = (&cluster.image, cluster.round_trip().expect("nothing is refused"));
+    let before = &cluster.image;
+    let after = cluster.round_trip().expect("nothing is refused");
     assert_eq!((&before.brokers, &before.topic_ids), (&after.brokers, &after.topic_ids));
     assert_eq!((&before.acls, &before.scram_credentials), (&after.acls, &after.scram_credentials));
     assert_eq!((&before.client_quotas, before.next_producer_id), (&after.client_quotas, after.next_producer_id));

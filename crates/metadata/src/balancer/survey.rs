@@ -166,7 +166,8 @@ impl Survey {
                 bytes: planned.bytes,
             }
         });
-        let (moves, obstacles) = (moves.collect(), obstacles.finish(&outcome));
+        let moves = moves.collect();
+        let obstacles = obstacles.finish(&outcome);
         let is_idle = purpose.spreads_racks && !purpose.evens_replicas && outcome.moves.is_empty() && !is_provisional;
         let imbalance = if is_idle { imbalance(&cluster, &goals, &ids) } else { Imbalance::default() };
         Plan { basis: self.basis.clone(), moves, obstacles, is_provisional, imbalance, is_partial: outcome.is_partial }
@@ -214,7 +215,8 @@ impl Survey {
                 let mut is_lagging = false;
                 for replica in &mut replicas {
                     let broker_id = ids[replica.broker];
-                    let (is_in_sync, stall) = (image.isr.contains(&broker_id), self.stall(image, broker_id, replica));
+                    let is_in_sync = image.isr.contains(&broker_id);
+                    let stall = self.stall(image, broker_id, replica);
                     replica.is_lost |= stall == Some(Stall::OnItsOnlyDisk)
                         && self.basis.purpose.relieves_disks
                         && !self.image.balancer.is_in_maintenance(broker_id);
@@ -414,7 +416,8 @@ fn leader_rack_blocker(cluster: &Cluster, index: usize, is_pinned: bool) -> Opti
 
 fn imbalance(cluster: &Cluster, goals: &Goals, ids: &[BrokerId]) -> Imbalance {
     let goals = Goals { evens_replicas: true, is_thorough: false, is_interruptible: false, ..*goals };
-    let (moves, mut sources) = (planner::plan(cluster, &goals).moves, BTreeSet::new());
+    let moves = planner::plan(cluster, &goals).moves;
+    let mut sources = BTreeSet::new();
     for planned in &moves {
         let before = &cluster.partitions[planned.partition].replicas;
         let source = before.iter().find(|replica| !planned.replicas.contains(replica)).or(before.first());

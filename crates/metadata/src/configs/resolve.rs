@@ -110,7 +110,9 @@ impl<'a> Configs<'a> {
                 ConfigSource::DynamicDefaultBroker => "--entity-default".to_owned(),
                 _ => return None,
             };
-            let (stored_name, stored, given) = (winner.name, winner.value?, given.trim());
+            let stored_name = winner.name;
+            let stored = winner.value?;
+            let given = given.trim();
             let change = match stored_name == *name {
                 true if config.parse(&stored) == config.parse(given) => return None,
                 true if given.contains(',') => format!("--add-config '{name}=[{given}]'"),

@@ -55,7 +55,8 @@ impl Configs<'_> {
                 self.check_share_value(name, value.trim())?;
             }
         }
-        let (session, heartbeat) = ("share.session.timeout.ms", "share.heartbeat.interval.ms");
+        let session = "share.session.timeout.ms";
+        let heartbeat = "share.heartbeat.interval.ms";
         if (after.contains_key(session) || after.contains_key(heartbeat))
             && self.share_group_number(after, session) <= self.share_group_number(after, heartbeat)
         {

@@ -24,7 +24,8 @@ const STRATEGY_CLASSES: &[&str] = &[
 
 /// [`DEFINITIONS`] without their classes.
 pub(super) const TABLE: &[ConfigDef] = &{
-    let (mut table, mut index) = ([DEFINITIONS[0].0; DEFINITIONS.len()], 0);
+    let mut table = [DEFINITIONS[0].0; DEFINITIONS.len()];
+    let mut index = 0;
     while index < table.len() {
         table[index] = DEFINITIONS[index].0;
         index += 1;

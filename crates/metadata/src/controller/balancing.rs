@@ -129,8 +129,8 @@ impl Controller {
         if !std::mem::take(&mut balancing.is_planning) | std::mem::take(&mut balancing.is_outdated) {
             return;
         }
-        let (sources, surveyed_ms) =
-            (plan.imbalance.sources.iter().copied(), balancing.surveyed_ms.unwrap_or_default());
+        let sources = plan.imbalance.sources.iter().copied();
+        let surveyed_ms = balancing.surveyed_ms.unwrap_or_default();
         balancing.uneven_since_ms = conditions::since(&balancing.uneven_since_ms, sources, surveyed_ms);
         balancing.has_more = !plan.moves.is_empty() || plan.is_provisional;
         balancing.plan = Some(plan);
@@ -173,7 +173,8 @@ impl Controller {
     }
 
     fn basis(&self, image: &ClusterImage, now_ms: i64) -> Basis {
-        let (settings, conditions) = (self.config.balancer_settings(image), self.balancing.conditions.clone());
+        let settings = self.config.balancer_settings(image);
+        let conditions = self.balancing.conditions.clone();
         let is_stable = self.balancing.is_stable(&settings, now_ms);
         let purpose = match settings.mode {
             Mode::Continuous => self.unasked_purpose(image, &conditions, is_stable),
@@ -234,7 +235,8 @@ impl Controller {
             (replica, failed)
         });
         let reports = basis.conditions.keys().filter_map(|id| Some((*id, self.sessions.load(image, *id)?.clone())));
-        let (offline, reports) = (offline.collect(), reports.collect());
+        let offline = offline.collect();
+        let reports = reports.collect();
         let failed_copies = self.balancing.failed_copies.clone();
         Survey {
             image: image.clone(),

@@ -186,7 +186,8 @@ pub(super) fn check_broker_epoch(
 /// Fences a broker that is registered and unfenced, and removes it from all ISRs and leaderships.
 pub(super) fn set_fenced(draft: &mut Draft<'_>, broker_id: BrokerId) {
     let Some(broker) = draft.image.broker(broker_id).filter(|broker| !broker.fenced) else { return };
-    let (broker_epoch, in_controlled_shutdown) = (broker.broker_epoch, broker.in_controlled_shutdown);
+    let broker_epoch = broker.broker_epoch;
+    let in_controlled_shutdown = broker.in_controlled_shutdown;
     draft.push(MetadataRecord::BrokerRegistrationChange {
         broker_id,
         broker_epoch,
@@ -199,7 +200,8 @@ pub(super) fn set_fenced(draft: &mut Draft<'_>, broker_id: BrokerId) {
 /// Unfences a broker, and runs an election for each of its leaderless partitions.
 pub(super) fn set_unfenced(draft: &mut Draft<'_>, broker_id: BrokerId) {
     let Some(broker) = draft.image.broker(broker_id).filter(|broker| broker.fenced) else { return };
-    let (broker_epoch, in_controlled_shutdown) = (broker.broker_epoch, broker.in_controlled_shutdown);
+    let broker_epoch = broker.broker_epoch;
+    let in_controlled_shutdown = broker.in_controlled_shutdown;
     draft.push(MetadataRecord::BrokerRegistrationChange {
         broker_id,
         broker_epoch,

@@ -120,7 +120,8 @@ pub(super) fn alter_resource(
         }
     }
     for name in &changed {
-        let (resource, value) = (resource.clone(), after.get(*name).cloned());
+        let resource = resource.clone();
+        let value = after.get(*name).cloned();
         draft.push(MetadataRecord::Config { resource, name: (*name).clone(), value });
     }
     if let ConfigResource::Topic(topic_id) = resource {

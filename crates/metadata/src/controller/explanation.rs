@@ -55,7 +55,9 @@ impl Controller {
         if records.is_empty() {
             return events;
         }
-        let (mut leaving, mut balancer_moves, mut changed) = (None, BTreeMap::new(), BTreeMap::new());
+        let mut leaving = None;
+        let mut balancer_moves = BTreeMap::new();
+        let mut changed = BTreeMap::new();
         for record in records {
             if let Some((broker_id, event)) = self.broker_event(image, trigger, record) {
                 leaving = cause_of(broker_id, &event).map(|cause| (broker_id, cause)).or(leaving);
@@ -80,7 +82,8 @@ impl Controller {
             requested_elections: &self.requested_elections,
         };
         for (id, (before, after)) in changed {
-            let (it, topic) = (Difference { id, before, after: &after }, image.topic_name(id.topic_id).unwrap_or(""));
+            let it = Difference { id, before, after: &after };
+            let topic = image.topic_name(id.topic_id).unwrap_or("");
             let found = [context.election(it), context.shrink(it), context.expansion(it), context.new_target(it)];
             for event in found.into_iter().chain([completed_move(it)]).flatten() {
                 events.add(event, topic, id.partition, Lag::default());
@@ -172,7 +175,8 @@ const fn cause_of(broker_id: BrokerId, event: &BrokerEvent) -> Option<Cause> {
 
 impl Context<'_> {
     fn election(&self, it: Difference<'_>) -> Option<PartitionEvent> {
-        let (former, leader) = (it.before.leader, it.after.leader);
+        let former = it.before.leader;
+        let leader = it.after.leader;
         let is_request = matches!(self.trigger, Trigger::Request(ControllerRequest::ElectLeaders { .. }));
         let (change, cause) = match (former, leader) {
             (_, Some(_)) if self.unclean.contains(&it.id) => {
@@ -229,11 +233,13 @@ impl Context<'_> {
 
     /// A move that starts, is redirected or is cancelled.
     fn new_target(&self, it: Difference<'_>) -> Option<PartitionEvent> {
-        let (former, target) = (target_of(it.before), target_of(it.after));
+        let former = target_of(it.before);
+        let target = target_of(it.after);
         if former == target {
             return None;
         }
-        let (original, is_tick) = (original_of(it.before), matches!(self.trigger, Trigger::Tick));
+        let original = original_of(it.before);
+        let is_tick = matches!(self.trigger, Trigger::Tick);
         let (change, goal, unasked) = if target == original {
             (Change::MoveCancelled, former, Cause::MoveAbandoned)
         } else {
@@ -272,9 +278,11 @@ fn completed_move(it: Difference<'_>) -> Option<PartitionEvent> {
     if it.after.is_reassigning() {
         return None;
     }
-    let (original, replicas) = (original_of(it.before), target_of(it.after));
+    let original = original_of(it.before);
+    let replicas = target_of(it.after);
     (original != replicas).then(|| {
-        let (from, to) = (without(&original, &replicas), without(&replicas, &original));
+        let from = without(&original, &replicas);
+        let to = without(&replicas, &original);
         PartitionEvent::new(Change::MoveCompleted, Cause::CaughtUp, from, to)
     })
 }

@@ -144,7 +144,8 @@ fn grow(draft: &mut Draft<'_>, topic_id: TopicId, count: usize, budget: &mut usi
         added.iter().for_each(|replica| *replicas.entry(*replica).or_default() += 1);
         let mut target = [current, added].concat();
         let uses = |replica: &BrokerId| preferred.get(replica).copied().unwrap_or(0);
-        let (first, least_used) = (target[0], target.iter().copied().min_by_key(uses).expect("there is a replica"));
+        let first = target[0];
+        let least_used = target.iter().copied().min_by_key(uses).expect("there is a replica");
         // Change the preferred leader only if that improves the balance, because it costs an election.
         if uses(&least_used) + 1 < uses(&first) {
             target.retain(|replica| *replica != least_used);

@@ -90,7 +90,8 @@ impl Controller {
         request: &Heartbeat,
         is_caught_up: bool,
     ) -> Decision<Result<HeartbeatReply, ControllerError>> {
-        let (broker_id, broker_epoch) = (request.broker_id, request.broker_epoch);
+        let broker_id = request.broker_id;
+        let broker_epoch = request.broker_epoch;
         let mut draft = Draft::new(image, &self.config, &self.sessions);
         handle_evidence(&mut draft, request);
         let broker = image.broker(broker_id).expect("the broker epoch was checked");
@@ -166,7 +167,8 @@ fn handle_evidence(draft: &mut Draft<'_>, request: &Heartbeat) {
     if !ElectionState::is_recorded(&draft.image) {
         return;
     }
-    let (broker_id, evidence) = (request.broker_id, &request.evidence);
+    let broker_id = request.broker_id;
+    let evidence = &request.evidence;
     let begin = |draft: &Draft<'_>, id: TopicPartition| {
         let partition = draft.image.partition(id.topic_id, id.partition)?;
         partition.replicas.contains(&broker_id).then(|| draft.update(id))

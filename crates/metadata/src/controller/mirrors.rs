@@ -228,7 +228,8 @@ fn delete(draft: &mut Draft<'_>, name: &str) -> Result<(), ControllerError> {
 
 /// Ignores a former leader. Only [`MirrorChange::Resume`] clears a stop.
 fn set_flag(draft: &mut Draft<'_>, partition: TopicPartition, epoch: LeaderEpoch, flag: &Option<PartitionFlag>) {
-    let (image, topic_id) = (&draft.image, partition.topic_id);
+    let image = &draft.image;
+    let topic_id = partition.topic_id;
     let current = image.mirrors.flags.get(&partition);
     if image.mirrors.topics.contains_key(&topic_id)
         && image.partition(topic_id, partition.partition).is_some_and(|state| state.leader_epoch == epoch)

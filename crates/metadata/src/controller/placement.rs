@@ -135,7 +135,8 @@ struct Candidate {
 }
 
 fn candidates(draft: &Draft<'_>, topic_id: TopicId) -> Vec<Candidate> {
-    let (image, settings) = (&draft.image, draft.config.balancer_settings(&draft.image));
+    let image = &draft.image;
+    let settings = draft.config.balancer_settings(&draft.image);
     let mut of_topic: BTreeMap<BrokerId, (usize, usize)> = BTreeMap::new();
     for partition in image.topic(topic_id).iter().flat_map(|topic| &topic.partitions) {
         for (position, replica) in partition.target_replicas().enumerate() {
@@ -146,7 +147,8 @@ fn candidates(draft: &Draft<'_>, topic_id: TopicId) -> Vec<Candidate> {
     }
     let brokers = image.brokers.values().filter(|broker| broker.is_broker && !draft.is_cordoned(broker.broker_id));
     let candidates = brokers.map(|broker| {
-        let (broker_id, rack) = (broker.broker_id, broker.rack.clone());
+        let broker_id = broker.broker_id;
+        let rack = broker.rack.clone();
         let (leaders, replicas) = of_topic.get(&broker_id).copied().unwrap_or_default();
         Candidate {
             broker_id,

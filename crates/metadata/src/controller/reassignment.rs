@@ -70,7 +70,8 @@ pub(super) fn reassign(
     // The replicas from before any reassignment in progress.
     let original: Vec<BrokerId> = current.iter().copied().filter(|replica| !adding.contains(replica)).collect();
     if !allow_replication_factor_change && original.len() != target.len() {
-        let (from, to) = (original.len(), target.len());
+        let from = original.len();
+        let to = target.len();
         let message = format!("The replication factor is changed from {from} to {to}");
         return Err(error(ErrorCode::InvalidReplicationFactor, message));
     }

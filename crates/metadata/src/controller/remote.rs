@@ -130,7 +130,8 @@ fn decide(
             return conflict("The cluster has a newer claim to the object store.");
         }
         RemoteChange::AdoptStore { claim, holder, next_generation, .. } => {
-            let (next, former_stores) = (next_generation.max(remote.next_generation), remote.former_stores.clone());
+            let next = next_generation.max(remote.next_generation);
+            let former_stores = remote.former_stores.clone();
             draft.push(MetadataRecord::Remote(RemoteRecord::Generations { next }));
             RemoteRecord::Claim { claim, holder: Some(holder), former_stores }
         }
@@ -147,7 +148,8 @@ fn decide(
         }
         RemoteChange::Move { leader, segment, .. } => {
             check_leader(&draft.image, leader)?;
-            let (log, id) = (remote.logs.get(&leader.partition).cloned().unwrap_or_default(), segment.id);
+            let log = remote.logs.get(&leader.partition).cloned().unwrap_or_default();
+            let id = segment.id;
             // The copy may lack the records below the log start offset.
             let is_next = log.last_unmoved().map(|last| last.id).is_some_and(|last| {
                 let bases = last.base_offset..=last.base_offset.max(log.start_offset());
@@ -165,7 +167,8 @@ fn decide(
         }
         RemoteChange::Append { leader, store_id, segment, ref epochs } => {
             check_leader(&draft.image, leader)?;
-            let (log, id) = (remote.logs.get(&leader.partition), segment.id);
+            let log = remote.logs.get(&leader.partition);
+            let id = segment.id;
             if log.is_some_and(|log| log.contains(id)) {
                 return Ok(());
             }

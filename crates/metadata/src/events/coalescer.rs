@@ -136,7 +136,8 @@ mod tests {
     fn a_failover_to_many_brokers_is_one_event() {
         let mut coalescer = Coalescer::default();
         for index in 0..5000 {
-            let (from, to) = (vec![BrokerId(9)], vec![BrokerId(index % 5)]);
+            let from = vec![BrokerId(9)];
+            let to = vec![BrokerId(index % 5)];
             let event = PartitionEvent::new(Change::Elected, Cause::Fenced(BrokerId(9)), from, to);
             coalescer.add(event, "orders", PartitionIndex(index), Lag::default());
         }

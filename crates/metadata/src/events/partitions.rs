@@ -91,7 +91,8 @@ impl PartitionEvent {
     /// The event of `count` partitions, still without their names.
     pub(super) fn into_event(self, count: usize, lag: Lag) -> Event {
         let partitions = format!("{count} partition{}", if count == 1 { "" } else { "s" });
-        let (from, to) = (names(&self.from), names(&self.to));
+        let from = names(&self.from);
+        let to = names(&self.to);
         let clause = |brokers: &[BrokerId], word| match brokers {
             [] => String::new(),
             _ => format!(" {word} {}", names(brokers)),

@@ -53,7 +53,8 @@ fn start(local: &Local, fetched: Fetched) -> Result<Accepted, Divergence> {
 
 #[test]
 fn a_batch_keeps_its_offsets_and_compressed_records() {
-    let (old, new) = (batch(0..5, "a"), batch(5..8, "b"));
+    let old = batch(0..5, "a");
+    let new = batch(5..8, "b");
     let partial = batch(8..9, "c").slice(..70);
     let accepted = start(&local(old.clone(), None), fetched(0..9, &[old, new.clone(), partial])).unwrap();
     let [Batch { header, bytes }] = &batches::split(accepted.append).unwrap()[..] else { panic!("one batch is new") };
@@ -173,7 +174,8 @@ fn copy_remote_log(log: &str, aborted: &str) -> (String, usize) {
     let end = Offset(source.len() as i64);
     let mut cursor = Cursor { lookahead: Some(Lookahead::new(end, &(Offset(0)..end))), ..Cursor::default() };
     cursor.locate(Offset(0)..Offset(0), Offset(0)..end).unwrap();
-    let (mut copy, mut read) = (Vec::<u8>::new(), 0);
+    let mut copy = Vec::<u8>::new();
+    let mut read = 0;
     while cursor.caught_up_at.is_none() {
         let lookahead = cursor.lookahead.as_mut().unwrap();
         if let Some((producer, first)) = lookahead.undecided() {

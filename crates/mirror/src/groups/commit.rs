@@ -51,7 +51,10 @@ pub async fn commit(
     for topic in &stored.topics {
         current.extend(topic.partitions.iter().map(|it| ((topic.name.clone(), it.partition_index), it)));
     }
-    let (image, mut topics, mut outcome, mut change) = (node.image(), vec![], Outcome::Copied, None);
+    let image = node.image();
+    let mut topics = vec![];
+    let mut outcome = Outcome::Copied;
+    let mut change = None;
     // A topic may have been promoted since the source was read.
     for (id, source) in offsets.into_iter().filter(|(id, _)| image.mirrors.topics.contains_key(&id.topic_id)) {
         let current = current.get(&(source.topic.clone(), source.partition)).copied();
@@ -74,7 +77,8 @@ pub async fn commit(
             committed_leader_epoch: COPIED_OFFSET_EPOCH,
             committed_metadata: Some(source.metadata),
         });
-        let (name, topic_id) = (source.topic, id.topic_id.to_wire());
+        let name = source.topic;
+        let topic_id = id.topic_id.to_wire();
         topics.push(make!(OffsetCommitRequestTopic { name, topic_id, partitions: vec![partition] }));
     }
     if topics.is_empty() {
@@ -108,7 +112,8 @@ pub async fn delete(
 ) -> Result<Option<String>, Failure> {
     let stored = node.groups.fetch(group.clone()).await.map_err(failure)?;
     ErrorCode::check(stored.error_code).map_err(failure)?;
-    let (mut topics, mut names) = (vec![], vec![]);
+    let mut topics = vec![];
+    let mut names = vec![];
     for topic in stored.topics {
         for Current { partition_index, committed_offset, committed_leader_epoch, .. } in topic.partitions {
             if committed_leader_epoch == COPIED_OFFSET_EPOCH && is_gone(&topic.name, partition_index) {

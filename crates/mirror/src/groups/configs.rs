@@ -40,7 +40,8 @@ impl Pass<'_> {
                 let group = described.resource_name.as_str();
                 if let Some(why) = self.copy_configs_of(&described).await? {
                     // The configs of a consumer group are only timings.
-                    let (item, is_noticed) = (format!("{group}: {why}"), queues.contains(group));
+                    let item = format!("{group}: {why}");
+                    let is_noticed = queues.contains(group);
                     self.copied.omissions.insert(Omission { kind: Kind::GroupConfigs, item, is_noticed });
                 }
             }
@@ -55,7 +56,8 @@ impl Pass<'_> {
             checked => checked?,
         }
         let group = described.resource_name.as_str();
-        let (resource, image) = (ConfigResource::Group(group.to_owned()), self.node.image());
+        let resource = ConfigResource::Group(group.to_owned());
+        let image = self.node.image();
         let mut wanted = ConfigImage::new();
         for entry in described.configs.iter().filter(|entry| entry.config_source == ConfigSource::Group.code()) {
             let (name, Some(value)) = (entry.name.as_str(), entry.value.as_deref()) else { continue };

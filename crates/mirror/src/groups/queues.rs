@@ -23,11 +23,15 @@ pub async fn copy(node: &Node, group: &str, offsets: Vec<(TopicPartition, Commit
     if SHARE_VERSION.level(&node.image()) < 1 {
         return Ok(differs("queues need share.version 1; run `vltava features upgrade`"));
     }
-    let (stored, image) = (node.groups.queue(group).await.map_err(failure)?, node.image());
-    let (mut changes, mut outcome, mut change) = (BTreeMap::new(), Outcome::Copied, String::new());
+    let stored = node.groups.queue(group).await.map_err(failure)?;
+    let image = node.image();
+    let mut changes = BTreeMap::new();
+    let mut outcome = Outcome::Copied;
+    let mut change = String::new();
     // A topic may have been promoted since the source was read.
     for (id, source) in offsets.into_iter().filter(|(id, _)| image.mirrors.topics.contains_key(&id.topic_id)) {
-        let (current, wanted) = (stored.get(&id), Offset(source.offset));
+        let current = stored.get(&id);
+        let wanted = Offset(source.offset);
         let difference = || {
             let here = current.map_or("no offset".to_owned(), |current| current.start_offset.to_string());
             format!("{}-{} is at {here} here and at {wanted} on the source", source.topic, source.partition)

@@ -116,7 +116,9 @@ pub async fn users(
     let runs = by_leader(topics.iter().flat_map(|topic| routes(topic).into_values()).filter(|route| route.leader >= 0));
     for run in runs {
         let run: Vec<&Route> = run.iter().collect();
-        let (offsets, mut counts, mut wanted) = (source.offsets(&run).await?, BTreeMap::<&str, usize>::new(), vec![]);
+        let offsets = source.offsets(&run).await?;
+        let mut counts = BTreeMap::<&str, usize>::new();
+        let mut wanted = vec![];
         for (route, offsets) in run.into_iter().zip(offsets) {
             let count = counts.entry(route.topic.as_str()).or_default();
             if let Some(offsets) = offsets.ok().filter(|it| !it.is_empty() && *count < SAMPLED_PARTITIONS) {

@@ -64,8 +64,8 @@ pub fn prevent_lockout(
     is_open_without_acls: bool,
 ) -> Option<String> {
     let is_on_cluster = |acl: &&AclBinding| acl.resource_type == ResourceType::Cluster;
-    let (theirs, mut ours): (Vec<_>, Vec<_>) =
-        (source.iter().filter(is_on_cluster).collect(), here.iter().filter(is_on_cluster).collect());
+    let theirs: Vec<_> = source.iter().filter(is_on_cluster).collect();
+    let mut ours: Vec<_> = here.iter().filter(is_on_cluster).collect();
     let cause = if is_open_without_acls && ours.is_empty() && !theirs.is_empty() {
         "they would end allow.everyone.if.no.acl.found for it; first run `vltava acls allow ADMINISTRATOR all --cluster`"
             .to_owned()

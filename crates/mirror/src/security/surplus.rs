@@ -24,7 +24,9 @@ pub struct Surplus {
 
 impl Surplus {
     pub async fn find(link: &Link, source: &mut Source) -> Result<Self, Failure> {
-        let (image, settings, mut found) = (link.node.image(), source.settings.clone(), Self::default());
+        let image = link.node.image();
+        let settings = source.settings.clone();
+        let mut found = Self::default();
         let Some(mirror) = image.mirrors.by_name.get(&link.name) else { return Ok(found) };
         let topics = image.topics.values().filter(|topic| !BROKER_TOPICS.contains(&topic.name.as_str()));
         let (copies, own): (Vec<_>, Vec<_>) = topics

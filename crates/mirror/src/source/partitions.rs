@@ -156,7 +156,8 @@ impl Source {
         let Some(leader) = routes.first().map(|route| route.leader) else { return Ok(vec![]) };
         let mut by_topic: BTreeMap<StrBytes, Vec<_>> = BTreeMap::new();
         for route in routes {
-            let (partition_index, current_leader_epoch) = (route.partition, route.leader_epoch);
+            let partition_index = route.partition;
+            let current_leader_epoch = route.leader_epoch;
             let partition = make!(ListOffsetsPartition { partition_index, current_leader_epoch, timestamp });
             by_topic.entry(route.topic.clone()).or_default().push(partition);
         }

@@ -33,7 +33,8 @@ impl Source {
         names: &[&str],
     ) -> Result<Vec<DescribeConfigsResult>, Failure> {
         let resources = names.iter().map(|name| {
-            let (resource_type, resource_name) = (resource_type as i8, (*name).into());
+            let resource_type = resource_type as i8;
+            let resource_name = (*name).into();
             make!(DescribeConfigsResource { resource_type, resource_name, configuration_keys: None })
         });
         let request = make!(DescribeConfigsRequest { resources: resources.collect() });
@@ -75,7 +76,8 @@ impl Source {
         check(response.error_code, "Describe on the cluster")?;
         let mut acls = BTreeSet::new();
         for (resource, acl) in response.resources.iter().flat_map(|it| it.acls.iter().map(move |acl| (it, acl))) {
-            let (principal, name) = (&acl.principal, &resource.resource_name);
+            let principal = &acl.principal;
+            let name = &resource.resource_name;
             match binding(resource, acl).filter(|binding| check_acl(binding).is_ok()) {
                 Some(binding) => _ = acls.insert(binding),
                 None => warnings.push(format!("an ACL of {principal} on {name} is not copied: it is not valid here")),

@@ -16,7 +16,8 @@ pub fn choose(
     here: &Configs<'_>,
     tiering: Result<(), &str>,
 ) -> (ConfigImage, Vec<(String, String)>) {
-    let (mut configs, mut dropped) = (ConfigImage::new(), vec![]);
+    let mut configs = ConfigImage::new();
+    let mut dropped = vec![];
     let is_true = |value: Option<&str>| value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
     let is_tiered = source.iter().any(|it| it.name.as_str() == TieringConfig::ENABLE && is_true(it.value.as_deref()));
     match tiering {

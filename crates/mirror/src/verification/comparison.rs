@@ -136,7 +136,8 @@ mod tests {
         let mut comparison = Comparison::new(is_compacted, shard);
         for (offset, pair) in (0..).map(Offset).zip(source.bytes().zip(copy.bytes())) {
             let digest = |byte: u8| {
-                let (key_hash, is_tombstone) = (Some(byte.to_ascii_lowercase().into()), byte.is_ascii_uppercase());
+                let key_hash = Some(byte.to_ascii_lowercase().into());
+                let is_tombstone = byte.is_ascii_uppercase();
                 (byte != b'.').then_some(Digest { offset, checksum: byte.into(), key_hash, is_tombstone })
             };
             comparison.compare(digest(pair.0), digest(pair.1));

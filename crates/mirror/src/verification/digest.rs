@@ -26,7 +26,9 @@ pub fn committed(
     mut aborted: BTreeSet<(Offset, i64)>,
     offset: Offset,
 ) -> Result<(VecDeque<Digest>, Offset), String> {
-    let (mut digests, mut aborting, mut next_offset) = (VecDeque::new(), BTreeSet::new(), offset);
+    let mut digests = VecDeque::new();
+    let mut aborting = BTreeSet::new();
+    let mut next_offset = offset;
     for Batch { header, bytes } in batches::split(records)? {
         next_offset = next_offset.max(header.next_offset());
         while aborted.first().is_some_and(|(first, _)| *first <= header.last_offset()) {

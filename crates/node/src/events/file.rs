@@ -39,7 +39,8 @@ enum Line<E> {
 impl EventFile {
     /// A missing or unreadable file gives an empty history.
     pub fn load(directory: &Path) -> (Self, History) {
-        let (mut bytes, mut history) = (vec![], History::default());
+        let mut bytes = vec![];
+        let mut history = History::default();
         let file = fs::OpenOptions::new().read(true).open(directory.join(FILE_NAME));
         let _ = file.and_then(|file| file.take(2 * MAX_BYTES).read_to_end(&mut bytes));
         for line in bytes.split(|byte| *byte == b'\n') {
@@ -71,15 +72,19 @@ impl EventFile {
             return Ok(());
         }
         check_free_space(&self.directory, 0)?;
-        let (path, latest, added) = (self.directory.join(FILE_NAME), new.latest, encode(new));
+        let path = self.directory.join(FILE_NAME);
+        let latest = new.latest;
+        let added = encode(new);
         let size = fs::metadata(&path).map_or(0, |metadata| metadata.len());
         if size > 0 && size + added.len() as u64 <= MAX_BYTES {
             fs::OpenOptions::new().append(true).open(&path)?.write_all(&added)?;
             self.saved = latest;
             return Ok(());
         }
-        let (all, temporary) = (snapshot(0), path.with_extension("tmp"));
-        let (latest, header) = (all.latest, to_json(&Line::<()>::DroppedUntilMs(all.dropped_until_ms.clone())));
+        let all = snapshot(0);
+        let temporary = path.with_extension("tmp");
+        let latest = all.latest;
+        let header = to_json(&Line::<()>::DroppedUntilMs(all.dropped_until_ms.clone()));
         let written = fs::write(&temporary, [&header[..], &encode(all)[..]].concat());
         written.and_then(|()| fs::rename(&temporary, &path)).inspect_err(|_| drop(fs::remove_file(&temporary)))?;
         self.saved = latest;

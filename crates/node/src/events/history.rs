@@ -147,7 +147,8 @@ impl Snapshot {
         let mut page = Page { latest: self.latest, dropped_until_ms: self.dropped_until_ms, ..Page::default() };
         // For each event of the page, how many it stands for, and the time of the first.
         let mut repeats: Vec<(u64, i64)> = vec![];
-        let (mut places, mut bytes) = (BTreeMap::<_, usize>::new(), 0);
+        let mut places = BTreeMap::<_, usize>::new();
+        let mut bytes = 0;
         for (entry, omitted_before) in self.entries.iter().rev().filter(|(it, _)| request.filter.matches(&it.record)) {
             let record = &entry.record;
             let text = (&record.message, &record.topics, &record.group, &record.transactional_id);
@@ -275,7 +276,8 @@ mod tests {
         }
 
         fn rebalance(&mut self, group: &str, time_ms: i64) -> Option<u64> {
-            let (category, group) = ("group".to_owned(), Some(group.to_owned()));
+            let category = "group".to_owned();
+            let group = Some(group.to_owned());
             let record = Record { category, group, time_ms, message: "m".repeat(1500), ..Record::default() };
             self.0.record("rebalance", record, self.1 + Duration::from_millis(time_ms.unsigned_abs())).1
         }
@@ -283,7 +285,8 @@ mod tests {
         /// Through all pages, the oldest first.
         fn events(&self, group: &str) -> Vec<Record> {
             let filter = Filter { group: Some(group.to_owned()), ..Filter::default() };
-            let (mut request, mut events) = (Request { filter, limit: 100, ..Request::default() }, vec![]);
+            let mut request = Request { filter, limit: 100, ..Request::default() };
+            let mut events = vec![];
             loop {
                 let page = self.0.snapshot(0).page(&request);
                 events.extend(page.events);
@@ -340,7 +343,8 @@ mod tests {
     fn repeated_failures_fold_until_a_pause_and_hide_nothing() {
         let mut node = Node::new();
         let mut record = |category: &str, message: &str, time_ms| {
-            let (category, message) = (category.to_owned(), message.to_owned());
+            let category = category.to_owned();
+            let message = message.to_owned();
             node.0.record("tested", Record { category, message, time_ms, ..Record::default() }, node.1);
         };
         record("client", "denied", 0);

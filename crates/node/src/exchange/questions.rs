@@ -29,7 +29,8 @@ impl Questions {
     }
 
     pub async fn send(&self, broker: BrokerId, question: Question) -> anyhow::Result<Answer> {
-        let (question, (sender, receiver)) = (Question { id: random::u64(), ..question }, oneshot::channel());
+        let question = Question { id: random::u64(), ..question };
+        let (sender, receiver) = oneshot::channel();
         self.0.send_modify(|queues| _ = queues.entry(broker).or_default().insert(question.id, (question, sender)));
         receiver.await.context("the question was dropped")
     }

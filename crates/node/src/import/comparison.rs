@@ -29,7 +29,8 @@ pub(super) async fn check(examination: &Examination, questions: &Questions, left
         warn!("the import does not compare the replicas");
         return Ok(());
     }
-    let (hosts, mut partitions) = (&metadata.hosts() - lost, vec![]);
+    let hosts = &metadata.hosts() - lost;
+    let mut partitions = vec![];
     for (topic, id, replicas) in metadata.assignments() {
         let replicas = Vec::from_iter(replicas.iter().copied().filter(|replica| hosts.contains(replica)));
         if replicas.len() > 1 {

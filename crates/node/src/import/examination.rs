@@ -72,7 +72,9 @@ impl Examination {
                 0
             },
         };
-        let (mut local, mut replicas, mut queue_logs) = (Converted::default(), BTreeMap::new(), BTreeMap::new());
+        let mut local = Converted::default();
+        let mut replicas = BTreeMap::new();
+        let mut queue_logs = BTreeMap::new();
         let logs = contents.iter().enumerate().flat_map(|(directory_index, contents)| {
             contents.logs.iter().enumerate().map(move |(log_index, log)| (directory_index, log_index, log))
         });
@@ -80,7 +82,8 @@ impl Examination {
             let topic = &log.partition.topic;
             let id = TopicPartition { topic_id: log.topic_id, partition: log.partition.partition };
             if !vltava_kraft::is_left_out(topic) {
-                let (cleanup_policy, mut reported_gaps) = (cleanup_policy(&config, &metadata, topic), vec![]);
+                let cleanup_policy = cleanup_policy(&config, &metadata, topic);
+                let mut reported_gaps = vec![];
                 for gap in log.gaps(metadata.is_tiered(topic))? {
                     reported_gaps.extend(report_gap(&log.directory, gap, cleanup_policy, &options, &mut local));
                 }
@@ -222,7 +225,8 @@ fn check_layout<'a>(
         );
     }
     for (directory, Contents { identity, .. }) in directories.iter().zip(contents) {
-        let (path, cluster_id) = (directory.path().display(), &identity.cluster_id);
+        let path = directory.path().display();
+        let cluster_id = &identity.cluster_id;
         ensure!(
             identity.node_id == config.node_id,
             "{path} holds the data of node {}, and this is node {}; check node.id",
@@ -246,7 +250,8 @@ fn check_layout<'a>(
 
 /// The newest snapshot and the segments after it. It holds one file in memory at a time.
 fn read_metadata(directory: &Path) -> anyhow::Result<KafkaMetadata> {
-    let (mut snapshots, mut segments) = (BTreeMap::new(), BTreeMap::<i64, PathBuf>::new());
+    let mut snapshots = BTreeMap::new();
+    let mut segments = BTreeMap::<i64, PathBuf>::new();
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         let Some((stem, suffix)) = path.file_name().and_then(|name| name.to_str()?.split_once('.')) else { continue };
@@ -258,7 +263,8 @@ fn read_metadata(directory: &Path) -> anyhow::Result<KafkaMetadata> {
             _ => {}
         }
     }
-    let (mut replay, mut start) = (Replay::default(), 0);
+    let mut replay = Replay::default();
+    let mut start = 0;
     if let Some(((offset, epoch), path)) = snapshots.pop_last() {
         (replay, start) = (Replay::from_snapshot(LogEnd { epoch, offset }, &read(&path)?)?, offset);
     }

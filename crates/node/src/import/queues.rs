@@ -61,7 +61,8 @@ pub(super) async fn distribute(examination: &Examination, questions: &Questions)
 
 /// Asks about one partition at a time, so that the answers fit into a message.
 async fn collect(examination: &Examination, questions: &Questions) -> anyhow::Result<Logs> {
-    let (hosts, mut logs) = (&examination.metadata.hosts() - &examination.lost, Logs::new());
+    let hosts = &examination.metadata.hosts() - &examination.lost;
+    let mut logs = Logs::new();
     let sources = examination.metadata.assignments().filter(|(topic, ..)| queue_progress::is_source(topic));
     for (topic, id, replicas) in Vec::from_iter(sources) {
         let mut asked = vec![];
@@ -117,7 +118,8 @@ fn describe(log: &KafkaLog, records: &[LogRecord]) -> anyhow::Result<QueueLog> {
 }
 
 fn too_large() -> String {
-    let (mebibytes, name) = (MAX_MESSAGE_BYTES >> 20, Unsupported::Queues);
+    let mebibytes = MAX_MESSAGE_BYTES >> 20;
+    let name = Unsupported::Queues;
     format!(
         "the progress of share groups exceeds {mebibytes} MiB on one broker. With Kafka, delete unused share groups, or \
          add {name} to vltava.import.leave.behind"

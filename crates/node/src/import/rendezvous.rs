@@ -34,9 +34,11 @@ pub(super) struct Founding {
 impl Rendezvous {
     pub async fn open(examination: &Arc<Examination>, security: &Security) -> anyhow::Result<Self> {
         let Examination { config, metadata, options, lost, .. } = &**examination;
-        let (cluster_id, min_insync_replicas) = (options.cluster_id.clone(), options.min_insync_replicas);
+        let cluster_id = options.cluster_id.clone();
+        let min_insync_replicas = options.min_insync_replicas;
         let own = Report { cluster_id, log_end: metadata.end(), min_insync_replicas, lost: lost.clone() };
-        let (recorded, configured) = (examination.voters(), &config.quorum);
+        let recorded = examination.voters();
+        let configured = &config.quorum;
         let addresses = recorded.values().chain(configured.voters.values()).chain(&configured.bootstrap_servers);
         let voters = BTreeSet::from_iter(addresses.map(|address| voter_endpoint(config, address)));
         let own_address = recorded.get(&config.node_id).map(|address| voter_endpoint(config, address));
@@ -81,7 +83,8 @@ impl Rendezvous {
     }
 
     async fn wait_for_reports(&self, examination: &Examination) -> Option<i32> {
-        let (node_id, brokers) = (examination.config.node_id, examination.metadata.hosts());
+        let node_id = examination.config.node_id;
+        let brokers = examination.metadata.hosts();
         let voters = examination.voters().into_keys().filter(|_| examination.config.roles.controller).collect();
         let mut logged = None;
         while !has_recovered_node(&self.voters, &self.cluster_id).await {

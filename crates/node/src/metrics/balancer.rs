@@ -8,7 +8,9 @@ use vltava_metadata::balancer::Status;
 use super::out::Out;
 
 pub(super) fn encode(out: &mut Out<'_, '_>, status: Option<&Status>) -> fmt::Result {
-    let (mut moves, mut brokers, mut obstacles) = (vec![], BTreeMap::new(), BTreeMap::new());
+    let mut moves = vec![];
+    let mut brokers = BTreeMap::new();
+    let mut obstacles = BTreeMap::new();
     let mut remaining_bytes = 0;
     if let Some(status) = status {
         let counts = [status.running.len() as u64, status.waiting_moves, status.advised_moves];

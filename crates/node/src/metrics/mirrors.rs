@@ -10,11 +10,14 @@ use super::out::Out;
 
 pub(super) fn encode(out: &mut Out<'_, '_>, broker: &Broker) -> fmt::Result {
     let mirrors = broker.mirrors.describe("").mirrors;
-    let (mut records, mut seconds, mut states) = (vec![], vec![], BTreeMap::new());
+    let mut records = vec![];
+    let mut seconds = vec![];
+    let mut states = BTreeMap::new();
     for mirror in &mirrors {
         let name = ("mirror", mirror.name.as_str());
         for partitions in mirror.by_topic() {
-            let (labels, lag) = ([name, ("topic", partitions[0].topic.as_str())], Summary::of(partitions));
+            let labels = [name, ("topic", partitions[0].topic.as_str())];
+            let lag = Summary::of(partitions);
             records.extend(lag.lag_records.map(|lag| (labels, lag)));
             seconds.extend(lag.lag_ms.map(|ms| (labels, ms as f64 / 1000.0)));
         }

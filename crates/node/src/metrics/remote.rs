@@ -36,7 +36,8 @@ const GAUGES: [Gauge; 7] = [
 ];
 
 pub(super) fn encode(out: &mut Out<'_, '_>, broker: &Broker, has_kafka_names: bool) -> fmt::Result {
-    let (status, counters) = (broker.remote.status(), broker.remote.counters());
+    let status = broker.remote.status();
+    let counters = broker.remote.counters();
     if status.backup.is_enabled {
         let help = "1 while the cluster has no backup point, or none from the last two intervals";
         out.gauge("vltava_backup_overdue", help, status.backup.is_overdue.into())?;

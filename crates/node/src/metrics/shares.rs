@@ -28,7 +28,9 @@ const COUNTERS: [Metric; 3] = [
 ];
 
 pub(super) fn encode(out: &mut Out<'_, '_>, broker: &Broker) -> fmt::Result {
-    let (progress, image, now) = (broker.shares.progress(), broker.image(), clock::now());
+    let progress = broker.shares.progress();
+    let image = broker.image();
+    let now = clock::now();
     let partitions = progress.partitions.iter().filter_map(|((group_id, id), (_, details))| {
         let topic = image.topic_name(id.topic_id)?.to_owned();
         Some((GroupLabels { group: group_id.clone(), topic, partition: id.partition.value() }, details))

@@ -41,7 +41,8 @@ pub(super) struct ReplicaState {
 
 impl ClusterState {
     pub(super) fn read(view: &NodeView) -> Self {
-        let (status, image) = (view.quorum.status(), view.quorum.images().borrow().clone());
+        let status = view.quorum.status();
+        let image = view.quorum.images().borrow().clone();
         let is_quorum_lost = view.is_quorum_lost();
         let leader = status.leader.filter(|_| !is_quorum_lost);
         Self {
@@ -60,7 +61,8 @@ impl ClusterState {
 
 impl ReplicaState {
     pub(super) fn read(broker: &Broker, image: &ClusterImage) -> Self {
-        let (node_id, replicas) = (broker.node_id, &broker.replicas);
+        let node_id = broker.node_id;
+        let replicas = &broker.replicas;
         let mut state = Self { hosted: replicas.partitions(), log_dirs: replicas.log_dirs(), ..Self::default() };
         for (_, partition) in image.partitions() {
             if partition.leader == Some(node_id) {

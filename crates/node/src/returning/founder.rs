@@ -32,7 +32,8 @@ pub(super) struct Founder<'a> {
 impl Founder<'_> {
     /// Logs what the node waits for. On all but one node, it never returns.
     pub async fn wait_to_be_chosen(&self, advice: &str) {
-        let (nodes, mut logged_at) = (nodes_of(self.metadata), Instant::now());
+        let nodes = nodes_of(self.metadata);
+        let mut logged_at = Instant::now();
         let mut interval = Duration::from_secs(2);
         while let Err(wait) = founder::decide(self.node_id, &self.exchange.reports(), &self.metadata.voters, &nodes) {
             if logged_at.elapsed() >= interval {
@@ -88,7 +89,8 @@ impl Founder<'_> {
                 return Ok(Outcome::default());
             };
             if let Some(Findings { notes, refusals, .. }) = self.try_once(release).await? {
-                let (notes, refusals) = (notes.into_iter().collect(), refusals.into_iter().collect());
+                let notes = notes.into_iter().collect();
+                let refusals = refusals.into_iter().collect();
                 return Ok(Outcome { notes, refusals, ..Outcome::default() });
             }
             info!("a node has restarted the command, so the return starts over");
@@ -144,7 +146,8 @@ impl Founder<'_> {
 
     /// Waits for all nodes, and fails if one has.
     async fn ask_all(&self, step: impl Fn(BrokerId) -> Step) -> anyhow::Result<BTreeMap<BrokerId, Answer>> {
-        let (questions, nodes) = (self.exchange.questions(), nodes_of(self.metadata));
+        let questions = self.exchange.questions();
+        let nodes = nodes_of(self.metadata);
         let question = |id| Question { return_step: Some(ReturnStep { step: Some(step(id)) }), ..Question::default() };
         let mut all = pin!(join_all(nodes.iter().map(|id| questions.send(*id, question(*id)))));
         let answers = loop {

@@ -86,7 +86,8 @@ fn connect_to_itself(config: &BrokerConfig, listener: &str, acceptor: &Acceptor,
     let connector = Connector::new(&|name| config.listener_setting(listener, name).map(str::to_owned))?;
     let handshake = || -> anyhow::Result<()> {
         let (client, server) = tokio::io::duplex(HANDSHAKE_BUFFER_BYTES);
-        let (connect, accept) = (Box::pin(connector.connect(host, client)), Box::pin(acceptor.accept(server)));
+        let connect = Box::pin(connector.connect(host, client));
+        let accept = Box::pin(acceptor.accept(server));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
         runtime.block_on(futures::future::try_join(connect, accept))?;
         Ok(())

@@ -204,9 +204,11 @@ pub(super) fn describe(
 ) -> anyhow::Result<(Node, Logs)> {
     let config = directories.config();
     let mut node = Node { metadata_end: metadata_end(&metadata.image), ..Node::default() };
-    let (mut logs, mut clean_epochs) = (Logs::default(), vec![]);
+    let mut logs = Logs::default();
+    let mut clean_epochs = vec![];
     for directory in directories.all() {
-        let (contents, directory_id) = (directory.examine()?, identity(directory)?.directory_id);
+        let contents = directory.examine()?;
+        let directory_id = identity(directory)?.directory_id;
         contents.refusals.iter().for_each(|refusal| findings.refuse(refusal));
         if contents.set_aside_items > 0 {
             findings.note(format_args!(

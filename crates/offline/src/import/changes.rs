@@ -75,7 +75,8 @@ struct Difference {
 
 /// `prefix` begins the names of the variables in the advice. Secrets are never shown.
 pub fn between(kafka: &Properties, ours: &Properties, prefix: &str) -> Changes {
-    let (adviser, mut changes) = (Adviser::new(ours, prefix), Changes::default());
+    let adviser = Adviser::new(ours, prefix);
+    let mut changes = Changes::default();
     let names = kafka.keys().chain(ours.keys()).map(String::as_str).chain(KAFKA_DEFAULTS.map(|(name, _)| name));
     let differences =
         Vec::from_iter(BTreeSet::from_iter(names).into_iter().filter_map(|it| difference(kafka, ours, it)));

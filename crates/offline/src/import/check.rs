@@ -88,7 +88,8 @@ fn examine(config: &BrokerConfig, console: &mut Console<'_>) -> BTreeSet<String>
 
 /// Why this container could not take over a directory that Kafka is using.
 fn check_directory(directory: &Path, is_log_dir: bool) -> Option<String> {
-    let (path, identity) = (directory.display(), directory.join(MetaProperties::FILE_NAME));
+    let path = directory.display();
+    let identity = directory.join(MetaProperties::FILE_NAME);
     if fs::metadata(&identity).is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound) {
         let is_in_memory =
             fs::is_transient(directory) && fs::mount_point(directory).is_some_and(|point| point != Path::new("/"));

@@ -127,7 +127,8 @@ fn consequence_without(name: &str, class: &str) -> Option<&'static str> {
 }
 
 fn lost_plain_users(kafka: &Properties, ours: &Properties, listener: &str, file: &JaasFile) -> Option<String> {
-    let (before, after) = (plain_users(kafka, listener, file), plain_users(ours, listener, file));
+    let before = plain_users(kafka, listener, file);
+    let after = plain_users(ours, listener, file);
     // Only Vltava's values have passed through their config providers.
     let is_kept =
         |user: &str, password: &str| after.get(user).is_some_and(|it| it == password || password.contains("${"));

@@ -69,7 +69,8 @@ fn partition_risks(node_id: BrokerId, plan: &RecoveryPlan) -> impl Iterator<Item
     };
     let mut elsewhere: BTreeSet<_> =
         image.partitions().map(|(id, _)| PartitionName::new(&image.topics[&id.topic_id].name, id.partition)).collect();
-    let (mut unassigned, mut newer) = (BTreeSet::new(), BTreeSet::new());
+    let mut unassigned = BTreeSet::new();
+    let mut newer = BTreeSet::new();
     for log in &plan.logs {
         let Some(state) = assignment(log) else {
             unassigned.insert(log.partition.clone());

@@ -124,7 +124,8 @@ mod tests {
     #[test]
     fn a_spiffe_id_decides_unless_the_principal_is_listed() {
         let set = |names: &str| names.split_whitespace().map(str::to_owned).collect::<BTreeSet<_>>();
-        let (kafka, shop) = ("URI:spiffe://example/kafka", "URI:spiffe://example/shop");
+        let kafka = "URI:spiffe://example/kafka";
+        let shop = "URI:spiffe://example/shop";
         for (own, listed, subject, peer, expected) in [
             (kafka, kafka, "O=Example", shop, true),
             (kafka, "spiffe://example/kafka", "O=Example", shop, true),

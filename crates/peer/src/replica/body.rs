@@ -170,7 +170,8 @@ mod tests {
             expected.extend(message);
         }
         drop(sender);
-        let (mut body, mut chunks) = (encode(mpsc::channel(1).1, receiver), Vec::new());
+        let mut body = encode(mpsc::channel(1).1, receiver);
+        let mut chunks = Vec::new();
         let trailers = loop {
             match body.frame().await.unwrap().unwrap().into_data() {
                 Ok(chunk) => chunks.push(chunk),

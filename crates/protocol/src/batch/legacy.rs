@@ -14,9 +14,11 @@ use crate::compression::{Compression, lz4};
 #[must_use]
 pub fn to_batch(mut message: Bytes) -> Option<Bytes> {
     let outer = Message::read(&mut message)?;
-    let (compression, timestamp_type) = (outer.attributes.compression()?, outer.attributes.timestamp_type());
+    let compression = outer.attributes.compression()?;
+    let timestamp_type = outer.attributes.timestamp_type();
     let messages = if compression == Compression::None { vec![outer.clone()] } else { outer.inner(compression)? };
-    let (first, last) = (messages.first()?.offset, messages.last()?.offset);
+    let first = messages.first()?.offset;
+    let last = messages.last()?.offset;
     if !messages.is_sorted_by(|one, next| one.offset < next.offset) {
         return None;
     }
@@ -50,7 +52,8 @@ impl Message {
     fn read(input: &mut Bytes) -> Option<Self> {
         let offset = input.try_get_i64().ok()?;
         let mut body = read_bytes(input)??;
-        let (stored, mut crc) = (body.try_get_u32().ok()?, flate2::Crc::new());
+        let stored = body.try_get_u32().ok()?;
+        let mut crc = flate2::Crc::new();
         crc.update(&body);
         let magic = body.try_get_i8().ok().filter(|magic| matches!(magic, 0 | 1) && stored == crc.sum())?;
         let attributes = Attributes(body.try_get_i8().ok()?.into());

@@ -46,7 +46,8 @@ struct Missing(usize);
 impl Walk<'_> {
     /// Every element of an array takes at least one byte, so the time is linear in the size of the body.
     fn structure(&mut self, fields: &[Field]) -> Result<(), Missing> {
-        let (version, entries_before) = (self.version, self.footprint.entries);
+        let version = self.version;
+        let entries_before = self.footprint.entries;
         let mut string_bytes = 0;
         for field in fields {
             if version < field.first_version || field.last_version < version {

@@ -365,7 +365,9 @@ fn a_request_is_measured_as_far_as_it_is_decoded() {
                 with_request_type!(api, R => R::decode(&mut decoder, ApiVersion::new(version)).map(|_| decoder.offset()))
             };
             // A random walk over valid bodies: it raises one byte at a time, and starts over at each multiple of 200.
-            let (mut body, mut valid, mut compared) = ([0; 400], [0; 400], 0);
+            let mut body = [0; 400];
+            let mut valid = [0; 400];
+            let mut compared = 0;
             for step in 0..1000 {
                 if step % 200 == 0 {
                     (body, valid) = ([0; 400], [0; 400]);

@@ -271,7 +271,8 @@ impl ActiveController {
 
     fn begin_sessions(&mut self, term: u64, image: &ClusterImage) {
         let (leader_id, silence) = self.leader_contact.silence();
-        let (node_id, silent_ms) = (self.identity.node_id, silence.as_millis());
+        let node_id = self.identity.node_id;
+        let silent_ms = silence.as_millis();
         emit(QuorumEvent::ControllerElected { node_id, term, predecessor: leader_id, silent_ms });
         let metrics = metrics::current(&self.raft);
         let predecessor = leader_id.filter(|id| !membership::is_live(&metrics, *id));
@@ -340,7 +341,8 @@ impl ActiveController {
     /// Answers a routine heartbeat while `uncommitted` is being written. Any other request joins the next batch.
     fn on_request_during_write(&mut self, term: u64, uncommitted: &[MetadataRecord], waiting: Request) {
         if let ControllerRequest::Heartbeat(heartbeat) = &waiting.request {
-            let (image, now_ms) = (self.images.borrow().clone(), self.now_ms());
+            let image = self.images.borrow().clone();
+            let now_ms = self.now_ms();
             if let Some(reply) = self.controller.handle_routine_heartbeat(&image, uncommitted, heartbeat, now_ms) {
                 let answers = vec![(waiting.reply, ControllerResponse::Heartbeat(Ok(reply)))];
                 task::spawn(lease::respond(self.raft.clone(), term, self.election_timeout, answers));
@@ -539,11 +541,14 @@ impl ActiveController {
 
     /// Commits and applies records, and returns an image that contains them. After an error they may still commit.
     async fn propose(&mut self, term: u64, mut records: Vec<MetadataRecord>) -> Result<Arc<ClusterImage>, Resignation> {
-        let (image, count) = (self.images.borrow().clone(), records.len());
-        let (proposed_at, unclean) = (Instant::now(), unclean_leaders(&image, &records));
+        let image = self.images.borrow().clone();
+        let count = records.len();
+        let proposed_at = Instant::now();
+        let unclean = unclean_leaders(&image, &records);
         // The image is not current until the term's NoOp is applied.
         if self.leadership.is_established && ElectionState::has_outages(&image) {
-            let (controller, offset) = (self.identity.incarnation_id, image.offset);
+            let controller = self.identity.incarnation_id;
+            let offset = image.offset;
             records.insert(0, MetadataRecord::Lineage { controller, offset });
         }
         let mut entries = vec![codec::encode_records(&records)];
@@ -724,7 +729,9 @@ mod tests {
     async fn heartbeats_are_handled_between_slow_entries() {
         let (event_sender, mut events) = mpsc::channel(10);
         let (request_sender, mut requests) = mpsc::channel(10);
-        let (mut ticks, mut batch, mut handled) = (ticks(), vec![], 0);
+        let mut ticks = ticks();
+        let mut batch = vec![];
+        let mut handled = 0;
         for id in 1..=2 {
             event_sender.try_send(Event::SessionReset(BrokerId(id))).expect("the queue has capacity");
         }
@@ -751,7 +758,8 @@ mod tests {
     async fn leftover_requests_are_decided_without_waiting_for_a_new_one() {
         let (_event_sender, mut events) = mpsc::channel(1);
         let (_request_sender, mut requests) = mpsc::channel(1);
-        let (mut ticks, mut batch) = (ticks(), vec!["left"]);
+        let mut ticks = ticks();
+        let mut batch = vec!["left"];
         let work = next_work(true, &mut events, &mut ticks, &mut requests, &mut batch).await;
         assert!(matches!(work, Some(Work::Requests)));
         assert_eq!(batch, ["left"]);

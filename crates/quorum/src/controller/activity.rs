@@ -84,7 +84,8 @@ impl Commits {
 
     fn averages(&mut self, now: Instant) -> (f64, Option<Duration>) {
         self.advance(now);
-        let (current, previous) = (self.current, self.previous);
+        let current = self.current;
+        let previous = self.previous;
         let elapsed = WINDOW + (now - self.window_start);
         let rate = (current.records + previous.records) as f64 / elapsed.as_secs_f64();
         (rate, (current.latency + previous.latency).checked_div(current.entries + previous.entries))

@@ -51,7 +51,8 @@ pub(crate) fn log(image: &ClusterImage, records: &[MetadataRecord]) {
             MetadataRecord::Balancer(BalancerRecord::Move { partition, own: Some(own) }) => {
                 let topic = image.topic_name(partition.topic_id).unwrap_or_default();
                 let copies_to = Vec::from_iter(own.directories.iter().map(|(broker_id, _)| broker_id.value()));
-                let (partition, reason) = (partition.partition.value(), own.reason.name());
+                let partition = partition.partition.value();
+                let reason = own.reason.name();
                 info!(topic, partition, reason, ?copies_to, "the balancer moves a partition");
             }
             MetadataRecord::Voters { voters } => {

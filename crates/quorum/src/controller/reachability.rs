@@ -61,7 +61,8 @@ impl Reachability {
         let Some(membership) = identity.membership() else { return };
         for voter in membership.voter_ids() {
             for broker in brokers.iter().filter_map(|id| u64::try_from(id.value()).ok()) {
-                let (identity, reached_ms) = (Arc::clone(identity), Arc::clone(&self.reached_ms));
+                let identity = Arc::clone(identity);
+                let reached_ms = Arc::clone(&self.reached_ms);
                 task::spawn(async move {
                     if relay(&identity, &[voter, broker, voter]).await.is_ok() {
                         let mut reached_ms = reached_ms.lock();

@@ -68,7 +68,8 @@ pub(crate) async fn run(
     leader_contact: Arc<LeaderContact>,
     stop_reason: watch::Sender<Option<String>>,
 ) {
-    let (mut configured, mut dialed_at) = (dial_configured(&identity), Instant::now());
+    let mut configured = dial_configured(&identity);
+    let mut dialed_at = Instant::now();
     let mut reported: Option<(JoinRefusal, Instant)> = None;
     // Nodes that start together find each other within milliseconds.
     let mut interval = ATTEMPT_INTERVAL / 16;

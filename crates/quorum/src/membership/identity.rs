@@ -76,7 +76,9 @@ impl Identity {
         bootstrap_servers: Vec<Endpoint>,
         configured_cluster_id: Option<String>,
     ) -> Self {
-        let (state, raft, peers) = (log_store.state(), OnceLock::new(), Peers::default());
+        let state = log_store.state();
+        let raft = OnceLock::new();
+        let peers = Peers::default();
         Self {
             node_id: state.node_id,
             directory_id: state.directory_id,

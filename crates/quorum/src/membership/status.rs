@@ -82,7 +82,8 @@ pub(crate) fn from_wire(status: StatusResponse) -> Result<QuorumStatus, CallErro
     let number = |value: u64| i64::try_from(value).map_err(|_| wire::malformed("an offset or term beyond 2^63"));
     let offset = |value: u64| number(value).map(MetadataOffset);
     let id = |value: u64| i32::try_from(value).map(BrokerId).map_err(|_| wire::malformed("a node id beyond 2^31"));
-    let (mut voters, mut observers) = (vec![], vec![]);
+    let mut voters = vec![];
+    let mut observers = vec![];
     for member in status.members {
         let replica = ReplicaStatus {
             node_id: id(member.node_id)?,

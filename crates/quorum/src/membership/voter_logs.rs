@@ -115,7 +115,9 @@ impl VoterLogs {
 
 /// Records a voter's response to this node's vote or pre-vote request, and returns whether a grant may count.
 pub(crate) fn counts(identity: &Identity, voter: u64, last: Option<LogId>, candidate_last: Option<LogId>) -> bool {
-    let (voters, state, now) = (other_voters(identity), identity.log_store.state(), Instant::now());
+    let voters = other_voters(identity);
+    let state = identity.log_store.state();
+    let now = Instant::now();
     let mut logs = identity.voter_logs.lock();
     logs.record(voter, last, now);
     if voters.keys().all(|other| logs.is_at_most(*other, candidate_last, now)) {

@@ -104,7 +104,8 @@ impl Admission {
     pub fn check_leader<'a>(&self, envelope: Option<&'a Envelope>) -> Result<&'a Envelope, CallError> {
         let checked = self.identity.check(envelope);
         let is_foreign = |envelope: &&Envelope| {
-            let (own, other) = (self.identity.formation_id(), history::id_from_wire(&envelope.formation_id));
+            let own = self.identity.formation_id();
+            let other = history::id_from_wire(&envelope.formation_id);
             checked.is_err() && self.may_have_been(envelope.target_id) && !history::may_join(own, other)
         };
         if let Some(Envelope { sender_id, target_id, .. }) = envelope.filter(is_foreign) {

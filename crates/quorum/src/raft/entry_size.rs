@@ -72,7 +72,8 @@ fn too_large() -> ControllerError {
 pub(crate) fn split(records: &[MetadataRecord], max_bytes: usize) -> Vec<Vec<MetadataRecord>> {
     let (last, first): (Vec<_>, Vec<_>) = records.iter().cloned().partition(ends_service);
     let changes = first.chunk_by(|one, next| partition_of(one).is_some() && partition_of(one) == partition_of(next));
-    let (mut entries, mut free_bytes) = (Vec::<Vec<MetadataRecord>>::new(), 0);
+    let mut entries = Vec::<Vec<MetadataRecord>>::new();
+    let mut free_bytes = 0;
     for change in changes.chain([last.as_slice()]) {
         let bytes = encode_records(change).len();
         if free_bytes < bytes {
@@ -153,7 +154,8 @@ mod tests {
 
     /// Brokers 1 and 2, with 40 partitions on both.
     fn cluster() -> ClusterImage {
-        let (mut controller, mut image) = (Controller::new(ControllerConfig::default()), ClusterImage::default());
+        let mut controller = Controller::new(ControllerConfig::default());
+        let mut image = ClusterImage::default();
         image.replay_all(&controller.form_cluster(&image, "cluster"));
         for id in [1, 2] {
             image.replay_all(&controller.handle(&image, &register(id, 1), 0).records);

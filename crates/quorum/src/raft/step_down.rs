@@ -41,7 +41,8 @@ pub(crate) async fn run(raft: Raft, mut role_state: watch::Receiver<RoleState>, 
 
 /// Returns a voter that has responded since this leader lost its lease. `None` once this node does not lead.
 async fn wait_until_stuck(raft: &Raft, election_timeout: Duration) -> Option<u64> {
-    let (mut writable_at, mut failed_checks) = (Instant::now(), 0);
+    let mut writable_at = Instant::now();
+    let mut failed_checks = 0;
     while metrics::role_state(raft).state == ServerState::Leader {
         // The followers of a new leader may still be writing their votes.
         if metrics::majority_silence(raft).is_none_or(|silence| silence < election_timeout) {

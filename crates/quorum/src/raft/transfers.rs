@@ -40,7 +40,8 @@ mod tests {
 
     #[test]
     fn lasting_failures_are_reported_every_ten_seconds() {
-        let (mut failures, start) = (TransferFailures::default(), Instant::now());
+        let mut failures = TransferFailures::default();
+        let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let reported: Vec<u64> = (0..25).filter(|seconds| failures.on_failure(2, 1, at(*seconds))).collect();
         assert_eq!(reported, [10, 20]);

@@ -134,7 +134,8 @@ pub(crate) fn vote_request_from_wire(
     request: wire::VoteRequest,
     own: Option<Vote>,
 ) -> Result<VoteRequest<TypeConfig>, CallError> {
-    let (vote, last_log_id) = (vote_from_wire(request.vote)?, log_id_from_wire(request.last_log_id.as_ref())?);
+    let vote = vote_from_wire(request.vote)?;
+    let last_log_id = log_id_from_wire(request.last_log_id.as_ref())?;
     let has_asked = |own: &Vote| request.leadership_transfer && own.leader_id.term + 1 == vote.leader_id.term;
     Ok(VoteRequest { vote, last_log_id, leadership_transfer_from: own.filter(has_asked) })
 }

@@ -147,8 +147,8 @@ impl LogStore {
         super::observer::register(&shared);
         let (writes, queue) = mpsc::unbounded_channel();
         task::spawn(task::critical("metadata log", write_in_order(disk, queue)));
-        let (unwritten_bytes, evicted) =
-            (Arc::new(Semaphore::new(MAX_UNWRITTEN_BYTES as usize)), watch::Sender::default());
+        let unwritten_bytes = Arc::new(Semaphore::new(MAX_UNWRITTEN_BYTES as usize));
+        let evicted = watch::Sender::default();
         Ok(Self { shared, writes, unwritten_bytes, evicted, reserve, durable_commit, has_partition_data: false })
     }
 
@@ -346,7 +346,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        let (vote, started_at) = (*vote, Instant::now());
+        let vote = *vote;
+        let started_at = Instant::now();
         self.write(|done| Write::Vote { vote, done }).await?;
         let mut shared = self.shared.lock();
         shared.state.vote = Some(vote);

@@ -51,7 +51,8 @@ pub fn logs() -> Vec<ObservedLog> {
 pub fn retained() -> Vec<(i32, RangeInclusive<u64>)> {
     let indexes = |log: Arc<Mutex<Shared>>| {
         let log = log.lock();
-        let (first, last) = (log.entries.first_key_value()?.0, log.entries.last_key_value()?.0);
+        let first = log.entries.first_key_value()?.0;
+        let last = log.entries.last_key_value()?.0;
         Some((broker_id(log.state.node_id).value(), *first..=*last))
     };
     LOGS.with_borrow(|logs| logs.iter().filter_map(Weak::upgrade).filter_map(indexes).collect())

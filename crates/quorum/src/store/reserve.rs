@@ -100,7 +100,8 @@ impl Reserve {
     {
         let write = Arc::new(write);
         loop {
-            let (reserve, write) = (Arc::clone(self), Arc::clone(&write));
+            let reserve = Arc::clone(self);
+            let write = Arc::clone(&write);
             match task::blocking(move || reserve.with_fallback(|| write())).await {
                 Err(error) if is_full(&error) => tokio::time::sleep(FULL_DISK_BACKOFF).await,
                 outcome => return outcome,

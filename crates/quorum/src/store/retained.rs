@@ -83,7 +83,8 @@ pub(crate) async fn run(raft: Raft, log_store: LogStore, limit: LogSize) {
 
 /// Runs until Raft stops.
 pub(crate) async fn trim(raft: Raft, log_store: LogStore, job: Job) {
-    let (mut job, mut pause) = (job.with_period(TRIM_INTERVAL), FIRST_TRIM_DELAY);
+    let mut job = job.with_period(TRIM_INTERVAL);
+    let mut pause = FIRST_TRIM_DELAY;
     loop {
         job.wait(std::mem::replace(&mut pause, TRIM_INTERVAL)).await;
         let Some(()) = shrink(&raft, &log_store, TRIMMED).await else { return };

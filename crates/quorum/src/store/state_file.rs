@@ -129,7 +129,8 @@ impl StateFile {
             None => None,
             Some(vote) => {
                 let [term, node_id, committed] = fields(vote)?;
-                let (term, node_id) = (parse(term)?, parse(node_id)?);
+                let term = parse(term)?;
+                let node_id = parse(node_id)?;
                 Some(if parse(committed)? { Vote::new_committed(term, node_id) } else { Vote::new(term, node_id) })
             }
         };

@@ -66,7 +66,8 @@ impl StateMachine {
         let files = Arc::new(Snapshots::new(metadata_log_dir.join(LOG_DIRECTORY)));
         let reserve = Arc::clone(log_store.reserve());
         let snapshots = SnapshotStore { files: Arc::clone(&files), reserve, newest: Arc::default() };
-        let (membership, image) = (StoredMembership::default(), ClusterImage::default());
+        let membership = StoredMembership::default();
+        let image = ClusterImage::default();
         let mut machine = Self { snapshots, last_applied: None, membership, image, images, log_store };
         if let Some(StoredSnapshot { meta, records }) = task::blocking(move || files.read_newest()).await? {
             let image = decode_image(&meta, records).await?;
@@ -170,7 +171,8 @@ struct SnapshotStore {
 impl SnapshotStore {
     /// Waits while the disk is full or no file can be opened.
     async fn write(&self, meta: &SnapshotMeta, image: Arc<ClusterImage>, records: Bytes) -> io::Result<()> {
-        let (files, written) = (Arc::clone(&self.files), meta.clone());
+        let files = Arc::clone(&self.files);
+        let written = meta.clone();
         self.reserve.retry_until_space(move || files.write(&written, &records)).await?;
         self.on_stored(meta, image);
         Ok(())
@@ -265,7 +267,8 @@ mod tests {
         };
         let mut machine = open().await;
         let meta = |index| {
-            let (last_log_id, last_membership) = (Some(log_id(1, index)), StoredMembership::default());
+            let last_log_id = Some(log_id(1, index));
+            let last_membership = StoredMembership::default();
             SnapshotMeta { last_log_id, last_membership }
         };
         let records = SnapshotData::Received(codec::encode_records(&[]).into());

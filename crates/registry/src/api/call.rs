@@ -63,7 +63,8 @@ impl Call {
     }
 
     pub fn deny(&self, operation: Operation, resource: &str) -> Result<()> {
-        let (principal, operation) = (self.principal.as_str(), operation.name());
+        let principal = self.principal.as_str();
+        let operation = operation.name();
         tracing::info!(target: AUDIT, principal, peer = %self.peer, api = "SchemaRegistry", operation, resource, "denied");
         Err(Code::Forbidden.error(format!("{principal} is denied the operation {operation} on {resource}.")))
     }
@@ -129,7 +130,8 @@ impl Call {
         &self,
         query: impl FnOnce(&Self, &State) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let (call, snapshot) = (self.clone(), self.reader().current().await?);
+        let call = self.clone();
+        let snapshot = self.reader().current().await?;
         self.registry.0.workers.run(move || query(&call, &snapshot.state)).await
     }
 
@@ -138,7 +140,8 @@ impl Call {
         &self,
         decide: impl Fn(&State) -> Result<Decision<T>> + Send + Sync + 'static,
     ) -> Result<T> {
-        let (call, level) = (self.without_body(), self.registry.0.host.feature_level());
+        let call = self.without_body();
+        let level = self.registry.0.host.feature_level();
         let decide = move |state: &State| {
             let decision = decide(state)?;
             match decision.records.iter().map(Record::feature_level).find(|needed| *needed > level.max(1)) {
@@ -174,7 +177,8 @@ impl Call {
     }
 
     fn audit(&self, outcome: &str, event: &str) {
-        let (principal, change) = (self.principal.as_str(), format!("{} {}", self.method, self.uri));
+        let principal = self.principal.as_str();
+        let change = format!("{} {}", self.method, self.uri);
         let message = format!("{principal} at {}: schema registry {event} by {change}", self.peer.ip());
         let recorded = Event::new(SCHEMAS_CHANGED, message).with_detail("principal", principal);
         // A subject has the ACLs of its topic.

@@ -18,7 +18,8 @@ pub async fn with_version(call: Call, Path((subject, version)): Path<(String, St
 }
 
 async fn test(call: &Call, subject: &str, which: Option<Which>) -> Reply {
-    let (submission, is_verbose) = (call.submission(subject)?, call.query.flag("verbose")?);
+    let submission = call.submission(subject)?;
+    let is_verbose = call.query.flag("verbose")?;
     call.compute(move |call, state| {
         let submission = call.complete(state, &submission, Operation::Describe)?;
         call.authorize_references(state, [&submission.definition])?;

@@ -123,7 +123,8 @@ pub fn version(text: &str) -> Result<Which> {
 /// `invalid` is the code for JSON of the wrong shape.
 pub fn json<T: DeserializeOwned>(body: &[u8], invalid: Code) -> Result<T> {
     prescan::check(body, MAX_JSON_VALUES).and_then(|()| vltava_json::from_slice::<T>(body)).map_err(|error| {
-        let (code, cause) = (if error.is_data() { invalid } else { Code::BadRequest }, error.to_string());
+        let code = if error.is_data() { invalid } else { Code::BadRequest };
+        let cause = error.to_string();
         code.error(format!("The request's body is not valid: {}", &cause[..cause.floor_char_boundary(500)]))
     })
 }

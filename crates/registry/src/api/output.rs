@@ -108,7 +108,8 @@ pub async fn formatted(
     if convert.is_none() && !(definition.may_have_map() && snapshot.state.message_indexes(context, id).is_some()) {
         return Ok(definition);
     }
-    let (snapshot, context) = (Arc::clone(snapshot), context.to_owned());
+    let snapshot = Arc::clone(snapshot);
+    let context = context.to_owned();
     let format = move || {
         snapshot.state.settle_indexes(&context, id, &mut definition);
         if let Some(convert) = convert {
@@ -131,7 +132,9 @@ async fn warn_of_disputed_indexes(call: &Call, snapshot: &Arc<Snapshot>, context
     {
         return;
     }
-    let (snapshot, subject, schema) = (Arc::clone(snapshot), Arc::clone(subject), Arc::clone(schema));
+    let snapshot = Arc::clone(snapshot);
+    let subject = Arc::clone(subject);
+    let schema = Arc::clone(schema);
     let check = move || {
         let is_disputed = snapshot.state.hides_map_entries(&schema);
         schema.indexes_check.call_once(|| {

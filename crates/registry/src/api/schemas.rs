@@ -33,7 +33,8 @@ struct SchemaBody<'a> {
 
 pub async fn list(call: Call) -> Reply {
     call.compute(|call, state| {
-        let (visible, is_latest_only) = (call.query.visible()?, call.query.flag("latestOnly")?);
+        let visible = call.query.visible()?;
+        let is_latest_only = call.query.flag("latestOnly")?;
         let is_latest = |version: &Version| {
             state.versions(&version.subject, visible).next_back().is_some_and(|latest| latest.number == version.number)
         };
@@ -101,7 +102,8 @@ async fn describe(call: &Call, id: SchemaId) -> Reply {
 }
 
 async fn uses(call: &Call, id: &str) -> Result<Vec<Version>> {
-    let (stored, visible) = (find(call, parse_id(id)?).await?.1, call.query.visible()?);
+    let stored = find(call, parse_id(id)?).await?.1;
+    let visible = call.query.visible()?;
     call.compute(move |call, state| {
         Ok(state
             .uses(&stored.context, stored.id)

@@ -108,7 +108,8 @@ pub async fn mode(call: Call, path: ScopePath) -> Reply {
 }
 
 pub async fn set_mode(call: Call, path: ScopePath) -> Reply {
-    let (scope, is_forced) = (scope(&call, path, Operation::AlterConfigs)?, call.query.flag("force")?);
+    let scope = scope(&call, path, Operation::AlterConfigs)?;
+    let is_forced = call.query.flag("force")?;
     let body: ModeBody = input::json(&call.body, Code::InvalidMode)?;
     let mode: Mode = serde_json::from_value(body.mode.to_ascii_uppercase().into()).map_err(|_| {
         Code::InvalidMode.error("Invalid mode. Use one of READWRITE, READONLY, READONLY_OVERRIDE, IMPORT.")

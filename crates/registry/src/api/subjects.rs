@@ -19,7 +19,8 @@ type VersionPath = Path<(String, String)>;
 
 pub async fn list(call: Call) -> Reply {
     call.compute(|call, state| {
-        let (visible, prefix) = (call.query.visible()?, call.subject_prefix());
+        let visible = call.query.visible()?;
+        let prefix = call.subject_prefix();
         let mut subjects: Vec<&str> = state.matching(&prefix, visible).map(|each| &*each.subject).collect();
         subjects.dedup();
         let is_live = |subject| state.versions(subject, Visible::Live).next().is_some();
@@ -50,7 +51,8 @@ pub async fn operations(call: Call, Path(subject): Path<String>) -> Reply {
 }
 
 pub async fn versions(call: Call, Path(subject): Path<String>) -> Reply {
-    let (subject, visible) = (call.subject(&subject, Operation::Describe)?, call.query.visible()?);
+    let subject = call.subject(&subject, Operation::Describe)?;
+    let visible = call.query.visible()?;
     let sign_of_deleted = if call.query.flag("deletedAsNegative")? { -1 } else { 1 };
     let state = &call.reader().current().await?.state;
     let subject = call.resolve(state, &subject, Operation::Describe)?;
@@ -71,7 +73,8 @@ pub async fn text(call: Call, path: VersionPath) -> Reply {
 }
 
 pub async fn referenced_by(call: Call, Path((subject, version)): VersionPath) -> Reply {
-    let (subject, which) = (call.subject(&subject, Operation::Describe)?, input::version(&version)?);
+    let subject = call.subject(&subject, Operation::Describe)?;
+    let which = input::version(&version)?;
     call.compute(move |call, state| {
         let subject = call.resolve(state, &subject, Operation::Describe)?;
         let number =
@@ -101,7 +104,8 @@ pub async fn with_metadata(call: Call, Path(subject): Path<String>) -> Reply {
 }
 
 pub async fn look_up(call: Call, Path(subject): Path<String>) -> Reply {
-    let (submission, visible) = (call.submission(&subject)?, call.query.visible()?);
+    let submission = call.submission(&subject)?;
+    let visible = call.query.visible()?;
     let mut snapshot = call.reader().recent().await;
     let mut found = search(&call, &snapshot, &submission, Operation::Describe, visible).await;
     // A version that was registered since then takes precedence over a deleted or a similar one.
@@ -161,7 +165,8 @@ pub async fn register(call: Call, Path(subject): Path<String>) -> Reply {
 pub async fn restore(call: Call, Path(subject): Path<String>) -> Reply {
     call.subject(&subject, Operation::Write)?;
     call.authorize(Operation::AlterConfigs, None)?;
-    let (submission, user) = (call.submission(&subject)?, call.without_body());
+    let submission = call.submission(&subject)?;
+    let user = call.without_body();
     let decide = move |state: &State| {
         let submission = user.complete(state, &submission, Operation::Write)?;
         user.authorize_references(state, [&submission.definition])?;
@@ -181,7 +186,8 @@ pub async fn undelete(call: Call) -> Reply {
 }
 
 pub async fn delete(call: Call, Path(subject): Path<String>) -> Reply {
-    let (subject, is_permanent) = (call.subject(&subject, Operation::Delete)?, call.query.flag("permanent")?);
+    let subject = call.subject(&subject, Operation::Delete)?;
+    let is_permanent = call.query.flag("permanent")?;
     let user = call.without_body();
     let decide = move |state: &State| {
         decide::delete_subject(state, &user.resolve(state, &subject, Operation::Delete)?, is_permanent)
@@ -190,8 +196,10 @@ pub async fn delete(call: Call, Path(subject): Path<String>) -> Reply {
 }
 
 pub async fn delete_version(call: Call, Path((subject, version)): VersionPath) -> Reply {
-    let (subject, is_permanent) = (call.subject(&subject, Operation::Delete)?, call.query.flag("permanent")?);
-    let (which, user) = (input::version(&version)?, call.without_body());
+    let subject = call.subject(&subject, Operation::Delete)?;
+    let is_permanent = call.query.flag("permanent")?;
+    let which = input::version(&version)?;
+    let user = call.without_body();
     let decide = move |state: &State| {
         decide::delete_version(state, &user.resolve(state, &subject, Operation::Delete)?, which, is_permanent)
     };
@@ -199,7 +207,8 @@ pub async fn delete_version(call: Call, Path((subject, version)): VersionPath) -
 }
 
 async fn find(call: &Call, Path((subject, version)): VersionPath) -> Result<(Arc<Snapshot>, Version)> {
-    let (subject, which) = (call.subject(&subject, Operation::Describe)?, input::version(&version)?);
+    let subject = call.subject(&subject, Operation::Describe)?;
+    let which = input::version(&version)?;
     let visible = call.query.visible()?;
     let query =
         |state: &State| state.version(&call.resolve(state, &subject, Operation::Describe)?, which, visible).cloned();
@@ -219,7 +228,9 @@ async fn search(
     {
         return Ok(Found { version: version.clone(), is_exact: true });
     }
-    let (user, snapshot, submission) = (call.without_body(), Arc::clone(snapshot), Arc::clone(submission));
+    let user = call.without_body();
+    let snapshot = Arc::clone(snapshot);
+    let submission = Arc::clone(submission);
     let look_up = move || {
         let submission = user.complete(&snapshot.state, &submission, operation)?;
         user.authorize_references(&snapshot.state, [&submission.definition])?;

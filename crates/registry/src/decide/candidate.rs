@@ -72,7 +72,8 @@ pub fn look_up(state: &State, submission: &Submission, visible: Visible) -> Resu
 /// The usual case of [`look_up`], which needs no parser: the latest version has exactly this text.
 pub fn look_up_verbatim<'a>(state: &'a State, submission: &Submission) -> Option<&'a Version> {
     state.versions(&submission.subject, Visible::Live).next_back().filter(|latest| {
-        let (stored, wanted) = (&latest.schema.definition, &submission.definition);
+        let stored = &latest.schema.definition;
+        let wanted = &submission.definition;
         stored.schema == wanted.schema
             && stored.has_contract_of(wanted)
             && stored.has_references_of(wanted)
@@ -162,7 +163,8 @@ impl<'a> Candidate<'a> {
 
     /// The stored text may be in another registry's canonical form.
     pub fn is(&self, stored: &Stored) -> bool {
-        let (theirs, ours) = (&stored.definition, &self.definition);
+        let theirs = &stored.definition;
+        let ours = &self.definition;
         if !theirs.has_contract_of(ours) || !theirs.has_references_of(ours) {
             return false;
         }

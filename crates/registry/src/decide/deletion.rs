@@ -85,7 +85,8 @@ fn check_order(what: &str, is_deleted: bool, is_permanent: bool, [repeated, earl
 fn check_unreferenced(state: &State, what: &str, subject: &str, number: Option<i32>, is_permanent: bool) -> Result<()> {
     let mut referrers = state.referrers(subject, number, if is_permanent { Visible::All } else { Visible::Live });
     let Some(referrer) = referrers.find(|other| number.is_some() || *other.subject != *subject) else { return Ok(()) };
-    let (id, how) = (referrer.schema.id, if is_permanent { " permanently" } else { "" });
+    let id = referrer.schema.id;
+    let how = if is_permanent { " permanently" } else { "" };
     Err(Code::Referenced.error(format!("{what} is referenced by the schema with id {id}. Delete that{how} first.")))
 }
 

@@ -156,7 +156,8 @@ fn import(state: &State, submission: &Submission, candidate: Candidate<'_>, id: 
         return unsuited(format!("The GUID {guid}"));
     }
     // The source's GUID is a digest of the source's text, so that text is kept. Base64 has neither of these characters.
-    let (given, mut definition) = (&submission.definition.schema, candidate.definition);
+    let given = &submission.definition.schema;
+    let mut definition = candidate.definition;
     if !submission.normalize && (definition.schema_type != Format::Protobuf || given.contains([';', '{'])) {
         definition.schema.clone_from(given);
     }

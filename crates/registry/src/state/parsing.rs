@@ -56,7 +56,9 @@ impl State {
 
     /// The subjects that these schemas refer to, directly or indirectly. Each comes after one that refers to it.
     pub fn referenced_subjects<'a>(&'a self, schemas: impl IntoIterator<Item = &'a Definition>) -> Vec<&'a str> {
-        let (mut pending, mut seen, mut subjects) = (Vec::from_iter(schemas), BTreeSet::new(), Vec::new());
+        let mut pending = Vec::from_iter(schemas);
+        let mut seen = BTreeSet::new();
+        let mut subjects = Vec::new();
         while let Some(definition) = pending.pop() {
             for reference in &definition.references {
                 if seen.insert((&reference.subject, reference.version)) {
@@ -73,7 +75,8 @@ impl State {
         while let Some(reference) = resolution.next_reference().map_err(Error::invalid_schema)? {
             let target = &self.target(&reference)?.schema.definition;
             if target.schema_type != definition.schema_type {
-                let (name, format) = (&reference.name, target.schema_type);
+                let name = &reference.name;
+                let format = target.schema_type;
                 return Err(Error::invalid_schema(format_args!("the reference '{name}' has another type, {format}")));
             }
             resolution.add(reference.name, target.schema.clone(), &target.references);

@@ -60,7 +60,9 @@ impl<'a> Coordinator<'a> {
     }
 
     pub async fn run(mut self) {
-        let (node, mut swept_at, mut failures) = (self.node, None::<Stopwatch>, 0_u32);
+        let node = self.node;
+        let mut swept_at = None::<Stopwatch>;
+        let mut failures = 0_u32;
         let mut job = node.job("backup");
         loop {
             // Each failed attempt may have paused commits.
@@ -94,11 +96,14 @@ impl<'a> Coordinator<'a> {
     }
 
     async fn take_if_due(&mut self, store_id: StoreId) -> Result<(), PointError> {
-        let (node, image, is_whole) = (self.node, self.node.image(), is_true(self.node, ENABLE));
+        let node = self.node;
+        let image = self.node.image();
+        let is_whole = is_true(self.node, ENABLE);
         if REMOTE_STORAGE_VERSION.level(&image) < 2 {
             return if is_whole { Err(PointError::FeatureLevel) } else { Ok(()) };
         }
-        let (last, now) = (image.remote.backup.filter(|it| it.store_id == store_id), node.replicas.clock().read().now);
+        let last = image.remote.backup.filter(|it| it.store_id == store_id);
+        let now = node.replicas.clock().read().now;
         let is_due = match last {
             Some(last) if is_whole && last.is_whole => node.number(INTERVAL) <= now.0.abs_diff(last.time.0),
             _ => is_whole || last.is_some() || !image.remote.topics.is_empty(),
@@ -137,11 +142,14 @@ impl<'a> Coordinator<'a> {
 impl Round<'_> {
     /// Takes all steps. `None` if the point would have only the schemas, and would equal the last one.
     async fn take(&self, previous: i64, last: Option<BackupPoint>) -> Result<Option<(Head, Vec<Covered>)>, PointError> {
-        let (Coordinator { node, damaged, schemas, .. }, is_whole) = (self.coordinator, self.point.is_whole);
+        let Coordinator { node, damaged, schemas, .. } = self.coordinator;
+        let is_whole = self.point.is_whole;
         let prepare = Step::Prepare { store_id: self.point.store_id.0, previous, is_whole, damaged: damaged.clone() };
         self.ask_all(prepare, UPLOAD_TIMEOUT).await?;
-        let (max_pause_ms, mut replies) = (node.number("vltava.backup.max.pause.ms"), vec![]);
-        let (positions, records) = (Step::Cut(Stage::Positions), Step::Cut(Stage::Records));
+        let max_pause_ms = node.number("vltava.backup.max.pause.ms");
+        let mut replies = vec![];
+        let positions = Step::Cut(Stage::Positions);
+        let records = Step::Cut(Stage::Records);
         let held = [Step::Hold { max_pause_ms }, Step::Groups, positions, records, Step::Release];
         for step in held.into_iter().filter(|_| is_whole).chain([Step::Cut(Stage::Schemas)]) {
             replies.extend(self.ask_all(step, STEP_TIMEOUT.max(Duration::from_millis(max_pause_ms))).await?);
@@ -172,8 +180,8 @@ impl Round<'_> {
     }
 
     async fn ask(&self, broker: BrokerId, step: Step, limit: Duration) -> Result<Reply, PointError> {
-        let (Coordinator { node, host, inbox, .. }, request) =
-            (self.coordinator, Request { time: self.point.time.0, step });
+        let Coordinator { node, host, inbox, .. } = self.coordinator;
+        let request = Request { time: self.point.time.0, step };
         let reply = async {
             if broker == node.config.node_id {
                 return timeout(limit, inbox.ask(request)).await.map_err(|_| StepError::NoAnswer(limit))?;
@@ -209,7 +217,8 @@ fn check_coverage(node: &Node, image: &ClusterImage, covered: &[Covered], is_who
 
 /// Sorts the image's records by the inventory.
 fn describe(node: &Node, image: &ClusterImage, is_whole: bool) -> Head {
-    let (mut head, mut settings) = (Head::default(), vec![]);
+    let mut head = Head::default();
+    let mut settings = vec![];
     let has_users = is_true(node, "vltava.backup.users.enable");
     for record in inventory::records(image) {
         let kind = Kind::of_metadata(&record);

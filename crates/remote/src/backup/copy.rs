@@ -52,7 +52,8 @@ impl Copier<'_> {
         deadline: Instant,
         entry: &mut Entry,
     ) -> Result<(), CopyError> {
-        let (mut end, mut open_transactions) = (taken.reader.log_end_offset(), taken.open_transactions.as_slice());
+        let mut end = taken.reader.log_end_offset();
+        let mut open_transactions = taken.open_transactions.as_slice();
         let mut high_watermark = taken.high_watermark;
         while high_watermark < end {
             sleep(POLL_INTERVAL).await;
@@ -107,7 +108,9 @@ impl Copier<'_> {
             if end <= next {
                 return Ok(());
             }
-            let (source, reader, nonce) = (Arc::clone(partition), cut.reader.clone(), random::u64());
+            let source = Arc::clone(partition);
+            let reader = cut.reader.clone();
+            let nonce = random::u64();
             let read = move |max_bytes| {
                 uploader::read(&source, &reader, next..end, max_bytes)
                     .inspect_err(|error| _ = source.on_read_error(error))
@@ -147,7 +150,9 @@ async fn log(partition: &Arc<Partition>, cut: &Cut, previous: &Entry, end: Offse
     if previous.segments.is_empty() || !plan::may_be_cleaned(previous, &log) {
         return log;
     }
-    let (partition, reader, offsets) = (Arc::clone(partition), cut.reader.clone(), Offset(previous.end_offset)..end);
+    let partition = Arc::clone(partition);
+    let reader = cut.reader.clone();
+    let offsets = Offset(previous.end_offset)..end;
     Log { is_dense: task::blocking(move || is_dense(&partition, &reader, offsets)).await, ..log }
 }
 

@@ -15,7 +15,8 @@ use crate::{catalog, document};
 
 /// Returns the directories in which an object of the newest point is missing.
 pub async fn sweep(node: &Node, store: &dyn Store, newest: BackupPoint) -> Result<BTreeSet<String>, StoreError> {
-    let (store_id, points_directory) = (newest.store_id, point::points_directory(newest.store_id));
+    let store_id = newest.store_id;
+    let points_directory = point::points_directory(newest.store_id);
     let documents = store.list(&points_directory).await?.objects;
     let grace_ms = i64::try_from(node.number("vltava.remote.storage.deletion.grace.ms")).unwrap_or(i64::MAX);
     let horizon = node.replicas.clock().deletion_time().0.saturating_sub(grace_ms);
@@ -41,7 +42,8 @@ pub async fn sweep(node: &Node, store: &dyn Store, newest: BackupPoint) -> Resul
     let expired = documents.iter().filter(|name| point::time_of(name).is_some_and(is_expired));
     delete(node, store, &points_directory, expired.collect()).await?;
 
-    let (parent, mut damaged) = (point::logs_directory(store_id), BTreeSet::from_iter(current.keys().cloned()));
+    let parent = point::logs_directory(store_id);
+    let mut damaged = BTreeSet::from_iter(current.keys().cloned());
     for name in store.list(&parent).await?.directories {
         let directory = format!("{parent}/{name}");
         let stored = BTreeSet::from_iter(store.list(&directory).await?.objects);

@@ -114,7 +114,8 @@ impl<'a> Participant<'a> {
         if let Step::Prepare { store_id, previous, is_whole, damaged } = &step {
             self.attempt = None;
             self.prepare(StoreId(*store_id), TimestampMs(*previous), *is_whole, damaged).await?;
-            let (deadline, transaction_coordinators) = (Instant::now() + UPLOAD_TIMEOUT, vec![]);
+            let deadline = Instant::now() + UPLOAD_TIMEOUT;
+            let transaction_coordinators = vec![];
             self.attempt =
                 Some(Attempt { time, deadline, hold: None, transaction_coordinators, groups: vec![], cuts: vec![] });
             return Ok(vec![]);
@@ -227,7 +228,8 @@ impl<'a> Participant<'a> {
 
     /// Saves each cut, or catches up without one.
     async fn upload(&mut self, work: Vec<(Arc<Partition>, Option<Cut>)>) -> Result<Vec<Entry>, StepError> {
-        let (copier, deadline) = (self.copier(), Instant::now() + REPLICATION_TIMEOUT);
+        let copier = self.copier();
+        let deadline = Instant::now() + REPLICATION_TIMEOUT;
         let mut work = BTreeMap::from_iter(work.into_iter().map(|it| (key(it.0.id()), it)));
         let keys = Vec::from_iter(work.keys().cloned());
         for (topic_id, partition) in keys.iter().cloned() {
@@ -267,7 +269,8 @@ impl<'a> Participant<'a> {
     }
 
     fn led(&self, is_chosen: impl Fn(&str) -> bool) -> Result<Vec<Arc<Partition>>, StepError> {
-        let (image, mut led) = (self.node.image(), vec![]);
+        let image = self.node.image();
+        let mut led = vec![];
         for topic in image
             .topics
             .values()

@@ -44,7 +44,8 @@ pub fn kept<'a>(previous: &'a Entry, log: &Log) -> &'a [Segment] {
             || segments.len() as u64 > 2 * log.bytes / MAX_MERGED_BYTES + COMPACTED_SLACK_SEGMENTS;
         return if is_bloated { &[] } else { segments };
     }
-    let (mut count, mut later) = (segments.len(), 0);
+    let mut count = segments.len();
+    let mut later = 0;
     for (index, segment) in segments.iter().enumerate().rev() {
         if !has_grown || later + segment.bytes > MAX_MERGED_BYTES || segment.base < log.cleaned_up_to {
             break;
@@ -98,7 +99,8 @@ mod tests {
     #[test]
     fn year_of_points_leaves_few_segments_and_uploads_each_byte_few_times() {
         for step in [100, 10_000, 1_000_000] {
-            let (mut entry, mut uploaded) = (Entry::default(), 0);
+            let mut entry = Entry::default();
+            let mut uploaded = 0;
             for point in 1..=365 * 96 {
                 let end = point * step;
                 entry.segments.truncate(kept(&entry, &Log { end_offset: end, ..Log::default() }).len());

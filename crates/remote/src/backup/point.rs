@@ -193,7 +193,9 @@ impl Segment {
         let stem = name.strip_suffix(".log").or_else(|| name.strip_suffix(".json"))?;
         let mut parts = stem.split(['.', '-']);
         let mut number = || parts.next()?.parse().ok();
-        let (base, end, after) = (number()?, number()?, number()?);
+        let base = number()?;
+        let end = number()?;
+        let after = number()?;
         let segment = Self { base, end, after, nonce: u64::from_str_radix(parts.next()?, 16).ok()?, ..Self::default() };
         (segment.stem() == stem).then_some(segment)
     }

@@ -66,7 +66,8 @@ impl<K: Copy + Ord> Queue<K> {
 
     /// Whether `spare` bytes are enough for all waiters before this place. A read-ahead yields to any waiter.
     pub fn fits_those_ahead(&mut self, place: &Place, spare: usize, now: Instant) -> bool {
-        let (mut spare, mut absent) = (Some(if place.need == Need::Soon { 0 } else { spare }), vec![]);
+        let mut spare = Some(if place.need == Need::Soon { 0 } else { spare });
+        let mut absent = vec![];
         for (rank, key) in self.order.range(..(place.need, place.ticket)) {
             let waiter = &self.waiters[key];
             if waiter.is_absent(now) {

@@ -7,7 +7,8 @@ const SIZE: usize = MIN_ENTRY_BYTES;
 
 /// Has space for four entries, and holds these unread ones. A value equals its key.
 fn cache(keys: &[u8]) -> (Cache<u8, u8, ()>, Instant) {
-    let (mut cache, now) = (Cache::new(4 * SIZE), Instant::now());
+    let mut cache = Cache::new(4 * SIZE);
+    let now = Instant::now();
     for &key in keys {
         assert_eq!(cache.find(key, SIZE, Need::Urgent, now), Found::Reserved);
         cache.complete(key, Ok(key), SIZE, now);
@@ -88,8 +89,10 @@ fn urgent_requests_do_not_starve_an_ordinary_one() {
 fn a_consumer_of_any_speed_downloads_each_block_once_and_reads_all_partitions_in_turn() {
     const HALVES: usize = 8;
     for (partitions, pause_ms) in [(150, 10), (150, 5000), (150, 60_000), (400, 500)] {
-        let (mut cache, mut now) = (Cache::<_, (), ()>::new(64 * SIZE), Instant::now());
-        let (mut positions, mut downloads) = (Vec::from_iter((0..partitions).map(|partition| (partition, 0))), 0);
+        let mut cache = Cache::<_, (), ()>::new(64 * SIZE);
+        let mut now = Instant::now();
+        let mut positions = Vec::from_iter((0..partitions).map(|partition| (partition, 0)));
+        let mut downloads = 0;
         while !positions.is_empty() {
             let mut served = vec![];
             positions.retain(|&(partition, half)| {
@@ -145,7 +148,8 @@ proptest! {
     fn the_cache_is_bounded_and_never_forgets_a_download(
         steps in prop::collection::vec((0..4, 0..8_u8, any::<bool>(), 0..1500_u64), 0..100),
     ) {
-        let ((mut cache, mut now), mut downloads) = (cache(&[]), BTreeSet::new());
+        let (mut cache, mut now) = cache(&[]);
+        let mut downloads = BTreeSet::new();
         for (kind, key, flag, pause_ms) in steps {
             now += Duration::from_millis(pause_ms);
             let size = usize::from(key) * SIZE / 3;

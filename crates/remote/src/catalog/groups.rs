@@ -57,7 +57,8 @@ impl<T> Group<T> {
 }
 
 pub async fn run(node: &Node, store: &dyn Store, coordinators: &dyn Coordinators) {
-    let (mut saved, mut time) = (BTreeMap::new(), TimestampMs(0));
+    let mut saved = BTreeMap::new();
+    let mut time = TimestampMs(0);
     let mut job = node.job("group-positions");
     loop {
         let interval = node.duration("vltava.remote.storage.upload.interval.ms").min(MAX_INTERVAL);
@@ -73,14 +74,15 @@ pub async fn run(node: &Node, store: &dyn Store, coordinators: &dyn Coordinators
         let adoptions = node.access().map(|access| access.adoptions);
         let led = topic.indexed_partitions().filter(|(_, state)| state.leader == Some(node.config.node_id));
         let keys = Vec::from_iter(led.map(|(partition, state)| ((store_id, adoptions), partition, state.leader_epoch)));
-        let (before, mut failure) = (std::mem::take(&mut saved), None);
+        let before = std::mem::take(&mut saved);
+        let mut failure = None;
         for key @ (_, partition, _) in keys {
             let Ok(groups) = coordinators.groups(partition).await else { continue };
             let groups = of_tiered_topics(groups, &image);
             if before.get(&key) != Some(&groups) {
                 let directory = format!("{}/{partition}", layout::groups_directory(store_id));
-                let (name, content) =
-                    (layout::groups_document(image.offset, time), (!groups.is_empty()).then_some(&groups));
+                let name = layout::groups_document(image.offset, time);
+                let content = (!groups.is_empty()).then_some(&groups);
                 if let Err(error) = super::replace(store, &directory, &name, content).await {
                     failure = Some(format!("cannot save the positions of groups: {error}"));
                     break;

@@ -48,7 +48,8 @@ impl TopicCatalog {
         store_id: StoreId,
         image: &ClusterImage,
     ) -> Result<(), StoreError> {
-        let (mut before, mut changed) = (std::mem::take(&mut self.0), vec![]);
+        let mut before = std::mem::take(&mut self.0);
+        let mut changed = vec![];
         let interval = node.duration("vltava.remote.storage.upload.interval.ms");
         for (&topic_id, &generation) in &image.remote.topics {
             let new = TopicDocument::of(node, image, topic_id);
@@ -118,7 +119,8 @@ pub fn defaults(node: &Node, image: &ClusterImage) -> BTreeMap<String, String> {
 
 impl TopicDocument {
     pub fn of(node: &Node, image: &ClusterImage, topic_id: TopicId) -> Self {
-        let (topic, remote) = (&image.topics[&topic_id], &image.remote);
+        let topic = &image.topics[&topic_id];
+        let remote = &image.remote;
         let ids = || topic.indexed_partitions().map(|(partition, _)| TopicPartition { topic_id, partition });
         let end_offset = |id| match remote.restores.get(&id) {
             // A restore from this unfinished copy must not look complete.

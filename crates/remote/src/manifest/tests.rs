@@ -46,7 +46,8 @@ proptest! {
         log in prop::collection::vec((0..4_i64, any::<bool>()), 60),
         (start, length) in (0..60_i64, 1..20_i64),
     ) {
-        let (mut manifest, mut open) = (Manifest::default(), BTreeMap::new());
+        let mut manifest = Manifest::default();
+        let mut open = BTreeMap::new();
         for (offset, (producer, is_marker)) in (0..).zip(log) {
             if !is_marker {
                 open.entry(producer).or_insert(offset);

@@ -23,7 +23,8 @@ pub struct Joiner {
 impl Joiner {
     /// The part must begin where the previous one ended.
     pub fn add(&mut self, Upload { manifest: part, blocks }: Upload) {
-        let (base, aborted) = (Offset(part.base_offset), part.aborted.iter().copied().map(Into::into).collect());
+        let base = Offset(part.base_offset);
+        let aborted = part.aborted.iter().copied().map(Into::into).collect();
         if std::mem::replace(&mut self.has_parts, true) {
             self.add_aborted(base, aborted);
         } else {
@@ -45,7 +46,8 @@ impl Joiner {
                 }
                 self.open_block.extend_from_slice(batch.bytes);
                 // An entry that ends without its marker ends at the seam of an earlier merge.
-                let (header, last) = (batch.header, batch.header.last_offset());
+                let header = batch.header;
+                let last = batch.header.last_offset();
                 let mut ended = ends.range((last, i64::MIN)..=(last, i64::MAX));
                 if ended.any(|(_, producer_id)| !header.is_control() || *producer_id != header.producer_id.0) {
                     self.close_block();
@@ -122,7 +124,8 @@ mod tests {
             last_offset: Offset(last),
             last_stable_offset: Offset(0),
         });
-        let (leader_epochs, aborted) = (vec![(epoch, base_offset)], aborted.map(Into::into).collect());
+        let leader_epochs = vec![(epoch, base_offset)];
+        let aborted = aborted.map(Into::into).collect();
         let mut manifest = Manifest { base_offset, leader_epochs, aborted, ..Manifest::default() };
         manifest.add_block(&block);
         Upload { manifest, blocks: vec![block] }

@@ -46,7 +46,8 @@ struct Listing {
 
 impl<'a> Checker<'a> {
     pub fn new(node: &'a Node, store: &'a dyn Store, marks: Marks) -> Self {
-        let (directory, claim) = (Directory::new(node), node.image().remote.claim);
+        let directory = Directory::new(node);
+        let claim = node.image().remote.claim;
         Self {
             node,
             store,
@@ -60,9 +61,11 @@ impl<'a> Checker<'a> {
     }
 
     pub async fn check(&mut self, image: &ClusterImage) -> Result<Role, StoreError> {
-        let (node, age) = (self.node, self.age(image));
+        let node = self.node;
+        let age = self.age(image);
         let Some(store_id) = self.directory.find(node, self.store, image, age).await? else { return Ok(Role::Waiting) };
-        let (mut listing, mut stored) = (self.list(store_id).await?, Ok(()));
+        let mut listing = self.list(store_id).await?;
+        let mut stored = Ok(());
         if listing.view.step() == Step::Store && listing.image.remote.store_id == Some(store_id) {
             stored = self.put(store_id, listing.view.own).await;
             listing = self.list(store_id).await?;
@@ -100,7 +103,8 @@ impl<'a> Checker<'a> {
         }
         let problem = stored.err().map(|error| format!("cannot renew the claim to the object store: {error}"));
         node.problems.report(Job::Claim, problem);
-        let (hold, adoptions) = (names.iter().find_map(|name| layout::parse_hold(name)), claims::adoptions(view.own));
+        let hold = names.iter().find_map(|name| layout::parse_hold(name));
+        let adoptions = claims::adoptions(view.own);
         let access = Access { store_id, is_on_duty, hold, may_be_copy: view.may_be_copy, adoptions };
         Ok(if view.is_confirmed() { Role::Writer(access) } else { Role::Waiting })
     }
@@ -108,7 +112,8 @@ impl<'a> Checker<'a> {
     async fn list(&mut self, store_id: StoreId) -> Result<Listing, StoreError> {
         let earlier = self.node.image().remote.claim;
         let floor = claims::floor(earlier).min(self.oldest);
-        let ((stored, mut names), image) = (list_claims(self.store, store_id, floor).await?, self.node.image());
+        let (stored, mut names) = list_claims(self.store, store_id, floor).await?;
+        let image = self.node.image();
         self.oldest = stored.iter().map(|claim| claim.sequence).min().unwrap_or(u64::MAX);
         self.marks.seed(self.store, store_id, claims::has_conflict(image.remote.claim, &stored), &mut names).await;
         let view = View {
@@ -147,7 +152,8 @@ impl<'a> Checker<'a> {
 
 /// Another live broker: the holder, or else the one that has run longest, whose store is the least likely to be a copy.
 fn peer(node: &Node, image: &ClusterImage) -> Option<BrokerId> {
-    let (peers, holder) = (image.live_brokers().filter(|it| it.broker_id != node.config.node_id), image.remote.holder);
+    let peers = image.live_brokers().filter(|it| it.broker_id != node.config.node_id);
+    let holder = image.remote.holder;
     let rank = |id, epoch| (holder.is_none_or(|holder| holder.broker_id != id), epoch);
     peers.min_by_key(|it| rank(it.broker_id, it.broker_epoch)).map(|it| it.broker_id)
 }

@@ -68,7 +68,8 @@ impl View {
         if self.stored.iter().map(|claim| claim.sequence + 1).max().unwrap_or(0) < self.earlier.sequence {
             return Step::Refuse;
         }
-        let (is_starting, is_abandoned) = (!self.is_confirmed(), self.takeover_intervals() <= self.age);
+        let is_starting = !self.is_confirmed();
+        let is_abandoned = self.takeover_intervals() <= self.age;
         let fills_vacancy = self.is_vacant && !(is_starting && self.has_peer);
         match (self.stored.contains(&self.own), self.is_holder || fills_vacancy || is_abandoned) {
             // A running original goes first.

@@ -30,7 +30,8 @@ struct Unlisted {
 impl RemoteStorage {
     /// Leaves the directory `from` for a new one, and returns that. The leaders then copy their segments there.
     pub async fn fork(&self, from: &str) -> Result<String, Failure> {
-        let (image, (store, store_id)) = (self.node.image(), self.directory()?);
+        let image = self.node.image();
+        let (store, store_id) = self.directory()?;
         if image.remote.store_id != Some(store_id) || layout::cluster_directory(store_id) != from {
             let marker = document::read::<super::Marker>(store, &layout::marker(store_id)).await?;
             let is_repeated = marker.moved_from.as_deref() == Some(from);
@@ -45,10 +46,12 @@ impl RemoteStorage {
 
     /// Makes this cluster the only writer of its directory, and returns that.
     pub async fn adopt(&self, discards_uploads: bool) -> Result<String, Failure> {
-        let (node, (store, store_id)) = (&*self.node, self.directory()?);
+        let node = &*self.node;
+        let (store, store_id) = self.directory()?;
         store.get(&layout::marker(store_id), None).await?;
         let floor = claims::floor(node.image().remote.claim);
-        let ((stored, names), image) = (list_claims(store, store_id, floor).await?, node.image());
+        let (stored, names) = list_claims(store, store_id, floor).await?;
+        let image = node.image();
         let name = layout::cluster_directory(store_id);
         if !claims::has_conflict(image.remote.claim, &stored) {
             marks::forget(store, store_id, &names).await?;
@@ -116,7 +119,8 @@ async fn survey(
     store_id: StoreId,
     image: &ClusterImage,
 ) -> Result<(Vec<String>, Vec<Unlisted>), Failure> {
-    let (mut topics, mut partitions) = (vec![], BTreeSet::new());
+    let mut topics = vec![];
+    let mut partitions = BTreeSet::new();
     for (topic_id, generation) in Vec::from_iter(image.remote.topics.iter().map(|(id, it)| (*id, *it))) {
         let directory = layout::topic_directory(store_id, &image.topics[&topic_id].name, generation);
         let stored = store.list(&directory).await?.directories;

@@ -133,7 +133,8 @@ pub async fn clusters(store: &dyn Store) -> Result<Vec<StoreId>, StoreError> {
 async fn describe_others(store: &dyn Store, own: StoreId) -> Result<Option<String>, StoreError> {
     let mut others = clusters(store).await?;
     others.retain(|other| *other != own);
-    let (mut names, unread) = (vec![], others.len().saturating_sub(MAX_NAMED_CLUSTERS));
+    let mut names = vec![];
+    let unread = others.len().saturating_sub(MAX_NAMED_CLUSTERS);
     for other in others.into_iter().take(MAX_NAMED_CLUSTERS) {
         // A broker that stopped while it created the cluster's directory has left only a marker.
         if store.list(&layout::topics_directory(other)).await?.directories.is_empty() {

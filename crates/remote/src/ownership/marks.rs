@@ -34,7 +34,8 @@ pub struct Marks {
 
 impl Marks {
     pub async fn read(node: &Node) -> Self {
-        let (broker_id, replicas) = (node.config.node_id, Arc::clone(&node.replicas));
+        let broker_id = node.config.node_id;
+        let replicas = Arc::clone(&node.replicas);
         let previous = node.previous_run.as_ref().map(|(store_id, broker)| key(*store_id, &address(broker)));
         task::blocking(move || {
             let online = Vec::from_iter(replicas.log_dirs().into_iter().filter(|it| it.online));

@@ -38,7 +38,8 @@ impl Limits {
 /// The runs of segments to merge, without overlaps. Those of long windows are first, which saves them a rewrite.
 pub fn due(segments: &[RemoteSegment], limits: Limits) -> Vec<&[RemoteSegment]> {
     let windows_ms = [limits.interval_ms.saturating_mul(LONG_WINDOW_INTERVALS), limits.interval_ms];
-    let (mut runs, mut open) = (vec![], segments);
+    let mut runs = vec![];
+    let mut open = segments;
     for window_ms in windows_ms.into_iter().filter(|window_ms| *window_ms <= limits.max_span_ms) {
         let window = |segment: &RemoteSegment| segment.uploaded_at.0.div_euclid(window_ms);
         let mut windows = open.chunk_by(|left, right| window(left) == window(right));
@@ -102,7 +103,9 @@ mod tests {
 
     /// The most segments at any time and the most rewrites of a byte, which the nonces count.
     fn year(size_bytes: u64, retention_ms: i64) -> (usize, u32) {
-        let (mut log, mut most, mut rewrites) = (vec![], 0, 0);
+        let mut log = vec![];
+        let mut most = 0;
+        let mut rewrites = 0;
         for hour in 0..365 * 24 {
             log.push(upload(hour, size_bytes));
             log.retain(|segment| retention_ms < 0 || hour * HOUR - segment.max_timestamp.0 <= retention_ms);

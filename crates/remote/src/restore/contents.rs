@@ -43,7 +43,8 @@ pub async fn pieces(
     offsets: Range<Offset>,
     leader_epoch: LeaderEpoch,
 ) -> Result<Vec<Piece>, StoreError> {
-    let (tiered_end, mut pieces) = (entry.map_or(offsets.end, |entry| Offset(entry.tiered_end)), vec![]);
+    let tiered_end = entry.map_or(offsets.end, |entry| Offset(entry.tiered_end));
+    let mut pieces = vec![];
     if offsets.start < tiered_end {
         let directory = layout::partition_directory(topic.store_id, name, topic.generation);
         let mut stored = selection::complete(&notice::list_own(store, &directory).await?);

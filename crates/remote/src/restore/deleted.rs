@@ -35,7 +35,8 @@ impl Restorer<'_> {
     ) -> Result<BTreeMap<String, DeletedTopic>, Failure> {
         let store_id = self.source(from)?;
         let points = point::list(self.store, store_id).await?;
-        let (mut saved, mut deleted) = (self.last_saved(store_id, &points, generation).await?, BTreeMap::new());
+        let mut saved = self.last_saved(store_id, &points, generation).await?;
+        let mut deleted = BTreeMap::new();
         for (name, generation) in self.topics(store_id, Wanted::Deleted(generation)).await? {
             let directory = layout::topic_directory(store_id, &name, Generation(generation));
             let deleted_at = match document::read::<TopicNotice>(self.store, &layout::notice(&directory)).await {
@@ -59,7 +60,8 @@ impl Restorer<'_> {
             }
         }
         for (name, mut all) in saved {
-            let (topic, LastSaved { id, time, at, .. }) = (deleted.entry(name).or_default(), all.remove(0));
+            let topic = deleted.entry(name).or_default();
+            let LastSaved { id, time, at, .. } = all.remove(0);
             (topic.id, topic.time, topic.at) = (Some(id), time, at);
             topic.predecessors = all.iter().map(|it| it.at).collect();
         }
@@ -73,7 +75,8 @@ impl Restorer<'_> {
         name: &str,
         id: &str,
     ) -> Result<Option<u64>, StoreError> {
-        let (parent, mut found) = (layout::topics_directory(store_id), None);
+        let parent = layout::topics_directory(store_id);
+        let mut found = None;
         for listed in self.store.list(&parent).await?.directories {
             let Some(generation) = layout::parse_topic_directory(&listed) else { continue };
             let directory = layout::topic_directory(store_id, name, generation);
@@ -99,7 +102,9 @@ impl Restorer<'_> {
         };
         let reads = Vec::from_iter(points.iter().rev().filter(|it| it.is_whole).map(|point| read(*point).boxed()));
         let mut heads = stream::iter(reads).buffered(CONCURRENT_POINTS);
-        let (image, mut newest, mut found) = (self.node.image(), None, BTreeMap::new());
+        let image = self.node.image();
+        let mut newest = None;
+        let mut found = BTreeMap::new();
         let mut next_time = self.node.replicas.clock().latest().0.max(points.last().map_or(0, |it| it.time.0)) + 1;
         while let Some((time, head)) = heads.next().await {
             let at = std::mem::replace(&mut next_time, time) - 1;

@@ -21,8 +21,11 @@ impl Restorer<'_> {
         metadata_offset: i64,
         is_dry_run: bool,
     ) -> Result<GroupsReport, Failure> {
-        let (source, image) = (self.source(from)?, self.image_from(metadata_offset)?);
-        let (parent, mut report, mut saved) = (&layout::groups_directory(source), GroupsReport::default(), vec![]);
+        let source = self.source(from)?;
+        let image = self.image_from(metadata_offset)?;
+        let parent = &layout::groups_directory(source);
+        let mut report = GroupsReport::default();
+        let mut saved = vec![];
         let read = |name: String| async move {
             catalog::read::<Vec<Group<u64>>>(self.store, &format!("{parent}/{name}")).await
         };
@@ -49,7 +52,8 @@ impl Restorer<'_> {
         metadata_offset: i64,
         is_dry_run: bool,
     ) -> Result<GroupsReport, Failure> {
-        let (store_id, image) = (self.source(from)?, self.image_from(metadata_offset)?);
+        let store_id = self.source(from)?;
+        let image = self.image_from(metadata_offset)?;
         let if_chosen = |it: &Position<String>| {
             (topics.is_empty() || topics.contains(&it.topic)).then(|| (it.topic.clone(), it.offset))
         };

@@ -36,8 +36,8 @@ pub(super) struct PartitionSurvey {
 impl Restorer<'_> {
     /// Resumes the restore if it has already begun.
     pub async fn begin(&self, from: &str, topic: &str, generation: u64, options: Options) -> Result<Plan, Failure> {
-        let (image, source) =
-            (self.node.image(), RestoreSource { store_id: self.source(from)?, generation: Generation(generation) });
+        let image = self.node.image();
+        let source = RestoreSource { store_id: self.source(from)?, generation: Generation(generation) };
         let plan = match image.topic_id(topic) {
             None => self.create(source, topic, options).await?,
             Some(topic_id) => {
@@ -163,7 +163,8 @@ impl Restorer<'_> {
         let end = selection::end_offset(&stored, Offset(document.end_offsets.get(index).copied().unwrap_or(0)));
         let chosen = selection::choose(stored, start.unwrap_or(Offset(0)), end);
         let start = start.or(chosen.first().map(|id| id.base_offset)).unwrap_or(end);
-        let (mut first_timestamp, mut max_timestamp) = (-1, -1);
+        let mut first_timestamp = -1;
+        let mut max_timestamp = -1;
         if let Some((first, last)) = chosen.first().zip(chosen.last()) {
             let [first, last] = [first, last].map(|id| SegmentKeys::new(&directory, *id));
             (first_timestamp, max_timestamp) = futures::try_join!(self.timestamp(&first), self.timestamp(&last))?;

@@ -42,8 +42,10 @@ impl Restorer<'_> {
 
     /// The last whole points up to `at`.
     pub async fn list_points(&self, from: &str, at: Option<i64>) -> Result<PointList, Failure> {
-        let (store_id, at) = (self.source(from)?, at.unwrap_or(i64::MAX));
-        let (mut points, mut list) = (point::list(self.store, store_id).await?, PointList::default());
+        let store_id = self.source(from)?;
+        let at = at.unwrap_or(i64::MAX);
+        let mut points = point::list(self.store, store_id).await?;
+        let mut list = PointList::default();
         points.retain(|point| point.is_whole && point.time.0 <= at);
         list.earlier = points.len().saturating_sub(MAX_LISTED_POINTS);
         let summary = |time: TimestampMs| async move {
@@ -67,7 +69,8 @@ impl Restorer<'_> {
 
     /// The last whole point that has nothing from after `at`. Without `at`, the point of an earlier run, or else the newest one.
     pub async fn point(&self, from: &str, at: Option<i64>) -> Result<Point, Failure> {
-        let (store_id, image) = (self.source(from)?, self.node.image());
+        let store_id = self.source(from)?;
+        let image = self.node.image();
         let points = point::list(self.store, store_id).await?;
         let used = image.remote.backup_sources.values().filter(|it| it.store_id == store_id).map(|it| it.time).max();
         let mut whole = points.iter().filter(|point| point.is_whole);
@@ -129,7 +132,8 @@ impl Restorer<'_> {
                 "a topic that Vltava itself uses cannot be renamed, nor give its name to another",
             ));
         }
-        let (store_id, image) = (self.source(from)?, self.node.image());
+        let store_id = self.source(from)?;
+        let image = self.node.image();
         if REMOTE_STORAGE_VERSION.level(&image) < 2 {
             return Err(Failure::new("backups need remote.storage.version 2; run `vltava features upgrade`"));
         }
@@ -214,7 +218,8 @@ impl Restorer<'_> {
         let offsets = Offset(entry.start_offset)..Offset(entry.end_offset);
         let partition = contents::SourcePartition { topic: source, name: &name, entry: Some(entry) };
         let pieces = contents::pieces(self.store, partition, offsets, LeaderEpoch(i32::MAX)).await?;
-        let (mut next, mut missing) = (entry.start_offset, vec![]);
+        let mut next = entry.start_offset;
+        let mut missing = vec![];
         let ranges = pieces.iter().map(|piece| (piece.offsets.start.0, piece.offsets.end.0));
         for (base, end) in ranges.chain([(entry.tiered_end, entry.tiered_end)]) {
             missing.extend((next < base).then_some((next, base)));
@@ -246,7 +251,8 @@ impl Restorer<'_> {
 
 /// For each partition, the survey that reaches further. Partitions may have been added after the point.
 fn newest(saved: Vec<PartitionSurvey>, tiered: Vec<PartitionSurvey>) -> Vec<PartitionSurvey> {
-    let (mut saved, mut tiered) = (saved.into_iter(), tiered.into_iter());
+    let mut saved = saved.into_iter();
+    let mut tiered = tiered.into_iter();
     let next = || [tiered.next(), saved.next()].into_iter().flatten().max_by_key(|it| it.report.end_offset);
     std::iter::from_fn(next).collect()
 }

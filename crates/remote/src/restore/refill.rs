@@ -60,8 +60,9 @@ pub(super) async fn run(
     pieces: &[Piece],
 ) -> Result<(), RestoreError> {
     let partition = node.replicas.partition(task.partition).ok_or(RestoreError::LogNotOpen)?;
-    let (log, mut next, mut missing) =
-        (Log { partition, leader_epoch: task.leader_epoch }, Offset(entry.start_offset), vec![]);
+    let log = Log { partition, leader_epoch: task.leader_epoch };
+    let mut next = Offset(entry.start_offset);
+    let mut missing = vec![];
     let resumed_at = log.position().await?.offsets.log_end_offset;
     for piece in pieces {
         if let Some(gap) = task.gap(next..piece.offsets.start) {
@@ -120,11 +121,13 @@ impl Log {
             stamp::set_base_offset(&mut batch, task.end_offset.plus(-1));
             self.append(copied_batches::split(batch.freeze()).map_err(RestoreError::InvalidBatch)?).await?;
         }
-        let (deadline, start) = (Instant::now() + SETTLE_TIMEOUT, Offset(entry.start_offset));
+        let deadline = Instant::now() + SETTLE_TIMEOUT;
+        let start = Offset(entry.start_offset);
         loop {
             let RefillPosition { offsets, is_settled, .. } = self.position().await?;
             if offsets.log_start_offset < start && start <= offsets.high_watermark {
-                let (partition, epoch) = (Arc::clone(&self.partition), self.leader_epoch);
+                let partition = Arc::clone(&self.partition);
+                let epoch = self.leader_epoch;
                 task::blocking(move || partition.start_refill_at(epoch, start))
                     .await
                     .map_err(RestoreError::Partition)?;
@@ -151,7 +154,8 @@ impl Log {
         if batches.is_empty() {
             return Ok(());
         }
-        let (partition, epoch) = (Arc::clone(&self.partition), self.leader_epoch);
+        let partition = Arc::clone(&self.partition);
+        let epoch = self.leader_epoch;
         let appended =
             task::blocking(move || partition.refill(epoch, &copied_batches::translate(&batches, epoch))).await;
         let appended = appended.map_err(|error| RestoreError::Partition(error.code()))?;
@@ -159,7 +163,8 @@ impl Log {
     }
 
     async fn position(&self) -> Result<RefillPosition, RestoreError> {
-        let (partition, epoch) = (Arc::clone(&self.partition), self.leader_epoch);
+        let partition = Arc::clone(&self.partition);
+        let epoch = self.leader_epoch;
         task::blocking(move || partition.refill_position(epoch)).await.ok_or(RestoreError::NotLeader)
     }
 }

@@ -44,7 +44,8 @@ impl Restorer<'_> {
         wants_earlier: bool,
     ) -> Result<SavedSchemas, Failure> {
         let store_id = self.source(from)?;
-        let (point, mut values) = (self.saved(store_id, time).await?, Values::new());
+        let point = self.saved(store_id, time).await?;
+        let mut values = Values::new();
         let Some(entry) = schemas_entry(&point) else { return Ok(SavedSchemas::default()) };
         for keys in entry.segments.iter().map(|segment| entry.keys(store_id, segment)) {
             let download = || async {
@@ -80,7 +81,8 @@ impl Restorer<'_> {
     ) -> Result<Option<i64>, StoreError> {
         let mut points = point::list(self.store, store_id).await?;
         points.retain(|point| point.is_whole && point.time.0 < time);
-        let (mut rest, mut found) = (&points[..], None);
+        let mut rest = &points[..];
+        let mut found = None;
         while let (before, [middle, after @ ..]) = rest.split_at(rest.len() / 2) {
             match Saved::load(self.store, store_id, middle.time).await {
                 Err(error @ StoreError::Failed(_)) => return Err(error),

@@ -35,7 +35,8 @@ impl Restorer<'_> {
             STANDARD.decode(&saved.head.settings).ok().and_then(|it| codec::decode_records_strictly(&it).ok());
         let mut records = records.ok_or_else(|| Failure::new("the backup point is from a newer release"))?;
         records.retain(|record| Kind::of_metadata(record) == kind);
-        let (image, saved_count) = (self.node.image(), records.len());
+        let image = self.node.image();
+        let saved_count = records.len();
         let differences = records.iter().filter_map(|record| difference(&image, record)).collect();
         records.retain(|record| !is_set(&image, record));
         let has_authorizer = self.node.config.values().text("authorizer.class.name").is_some();
@@ -99,8 +100,11 @@ fn difference(image: &ClusterImage, record: &MetadataRecord) -> Option<String> {
 }
 
 fn requests(records: &[MetadataRecord]) -> Vec<ControllerRequest> {
-    let (mut configs, mut users) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
-    let (mut acls, mut alterations, mut quotas) = (vec![], vec![], vec![]);
+    let mut configs = BTreeMap::<_, Vec<_>>::new();
+    let mut users = BTreeMap::<_, Vec<_>>::new();
+    let mut acls = vec![];
+    let mut alterations = vec![];
+    let mut quotas = vec![];
     for record in records.iter().cloned() {
         match record {
             MetadataRecord::Config { resource, name, value: Some(value) } => {
@@ -123,7 +127,8 @@ fn requests(records: &[MetadataRecord]) -> Vec<ControllerRequest> {
             _ => {}
         }
     }
-    let (resources, validate_only) = (Vec::from_iter(configs), false);
+    let resources = Vec::from_iter(configs);
+    let validate_only = false;
     let requests = [
         (!resources.is_empty()).then_some(ControllerRequest::AlterConfigs(AlterConfigs {
             resources,

@@ -15,8 +15,10 @@ fn segment(base: i64, epoch: i32, nonce: u32) -> SegmentId {
 
 /// Generation 3 and leader epoch 5. The leader of epoch 4 has uploaded the offsets below 30, and the log starts at 15.
 fn image() -> ClusterImage {
-    let (mut image, partition) = (ClusterImage::default(), partition(0));
-    let (topic_id, time) = (partition.topic_id, TimestampMs(0));
+    let mut image = ClusterImage::default();
+    let partition = partition(0);
+    let topic_id = partition.topic_id;
+    let time = TimestampMs(0);
     let uploaded =
         |base| RemoteSegment { id: segment(base, 4, 0), size_bytes: 1, max_timestamp: time, uploaded_at: time };
     image.replay_all(&[
@@ -69,7 +71,8 @@ fn a_segment_is_obsolete_only_if_no_later_image_can_list_it() {
 
 #[test]
 fn a_copy_of_an_unmoved_segment_may_still_be_recorded() {
-    let (mut image, partition) = (image(), partition(0));
+    let mut image = image();
+    let partition = partition(0);
     image.replay(&MetadataRecord::Remote(RemoteRecord::Unmoved { partition, end_offset: Offset(20) }));
     let found = [0, 10, 20].map(|base| is_obsolete(&image, partition, Generation(3), segment(base, 4, 1)));
     assert_eq!(found, [true, false, true]);
@@ -77,7 +80,8 @@ fn a_copy_of_an_unmoved_segment_may_still_be_recorded() {
 
 #[test]
 fn a_snapshot_remembers_that_a_deleted_topic_is_obsolete() {
-    let (mut image, mut loaded) = (image(), ClusterImage::default());
+    let mut image = image();
+    let mut loaded = ClusterImage::default();
     image.replay(&MetadataRecord::RemoveTopic { topic_id: partition(0).topic_id });
     loaded.replay_all(&image.to_records());
     assert!(is_obsolete(&loaded, partition(0), Generation(3), segment(20, 4, 0)));

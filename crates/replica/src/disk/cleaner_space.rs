@@ -58,7 +58,8 @@ impl FreeSpace {
 
 /// The last quarter of the reserve always stays free.
 fn for_cleaner(free_bytes: i64, reserve_bytes: i64, cleaning_bytes: i64) -> u64 {
-    let (free_bytes, quarter) = (free_bytes.saturating_add(cleaning_bytes), reserve_bytes / 4);
+    let free_bytes = free_bytes.saturating_add(cleaning_bytes);
+    let quarter = reserve_bytes / 4;
     let beyond_reserve = free_bytes.saturating_sub(reserve_bytes).max(0);
     let of_reserve = free_bytes.saturating_sub(quarter).clamp(0, quarter);
     u64::try_from(beyond_reserve + of_reserve - cleaning_bytes).unwrap_or(0)

@@ -61,7 +61,8 @@ impl Partition {
     pub fn cut(&self) -> Result<Cut, ErrorCode> {
         let state = self.state.lock();
         let log = self.readable(&state, None, false)?;
-        let (topic, high_watermark) = (&state.config.topic, state.role.offsets().high_watermark);
+        let topic = &state.config.topic;
+        let high_watermark = state.role.offsets().high_watermark;
         Ok(Cut {
             leader_epoch: current_epoch(&state),
             reader: log.reader(),

@@ -59,7 +59,8 @@ impl Partition {
         };
         let pass = log.begin_cleaning(range, last_stable_offset, options, now);
         state.completeness.on_cleaning(replicated_offset.min(last_stable_offset));
-        let (kept_from, disk) = (state.completeness.tombstones_removed_below(), self.disk());
+        let kept_from = state.completeness.tombstones_removed_below();
+        let disk = self.disk();
         drop(state);
         if let Err(error) = disk.log_dir.checkpoint_kept_tombstones(&self.name, &range, kept_from) {
             disk.on_error(&error);

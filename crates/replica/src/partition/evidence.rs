@@ -23,7 +23,8 @@ impl Partition {
         }
         let state = self.state.try_lock()?;
         let log = state.log.as_ref()?;
-        let (log_end_offset, high_watermark) = (log.log_end_offset(), state.role.offsets().high_watermark);
+        let log_end_offset = log.log_end_offset();
+        let high_watermark = state.role.offsets().high_watermark;
         // Read under the partition lock. A reset sets the mark under that lock before it empties the log.
         let log_dir = &self.disk.read().log_dir;
         let is_complete = !log_dir.is_possibly_incomplete(&self.name);

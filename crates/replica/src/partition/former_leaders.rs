@@ -52,7 +52,8 @@ mod tests {
     /// An assignment is an epoch and its leader, in a cluster of four brokers.
     #[track_caller]
     fn check(assignments: &[(i32, i32)], expected: &[i32]) {
-        let (mut former, brokers) = (FormerLeaders::new(), (1..=4).map(BrokerId).collect());
+        let mut former = FormerLeaders::new();
+        let brokers = (1..=4).map(BrokerId).collect();
         for (epoch, leader) in assignments {
             former.on_assignment(LeaderEpoch(*epoch), Some(BrokerId(*leader)), &brokers, 10);
         }

@@ -377,7 +377,8 @@ impl Partition {
         if leader.offsets().high_watermark <= next_offset || leader.isr().contains(&follower) {
             return None;
         }
-        let (topic, partition) = (&state.config.topic, self.id.partition);
+        let topic = &state.config.topic;
+        let partition = self.id.partition;
         Some(ThrottledSides {
             leader: topic.leader_throttled_replicas.contains(partition, self.context.node_id),
             follower: topic.follower_throttled_replicas.contains(partition, follower),

@@ -80,9 +80,11 @@ mod tests {
         const REQUESTS: usize = 200;
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_time().build().expect("a runtime");
-        let (lock, (started, starts)) = (Arc::new(PartitionLock::new(0)), mpsc::channel());
+        let lock = Arc::new(PartitionLock::new(0));
+        let (started, starts) = mpsc::channel();
         let request = |_| {
-            let (lock, started) = (Arc::clone(&lock), started.clone());
+            let lock = Arc::clone(&lock);
+            let started = started.clone();
             runtime.spawn(async move {
                 started.send(()).expect("the test waits");
                 lock.wait_for_short_queue().await;

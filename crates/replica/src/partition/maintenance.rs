@@ -64,7 +64,8 @@ impl Partition {
         // Records appended from now on wait for the next run, however old they are. Otherwise a fast producer could
         // keep this loop running forever.
         let end = self.log_end_offset();
-        let (mut segments, mut bytes) = (0, 0);
+        let mut segments = 0;
+        let mut bytes = 0;
         while let Some(deleted_bytes) = self.delete_oldest_segment(now, end)? {
             segments += 1;
             bytes += deleted_bytes;
@@ -179,8 +180,8 @@ impl Partition {
     /// Writes the captured producer state if it is committed. The lock is not held over writes or syncs.
     pub(crate) fn write_captured_producers(&self, disk: &Arc<Disk>) -> Result<(), StorageError> {
         let mut state = self.state.lock();
-        let (is_here, high_watermark) =
-            (self.checkpointed_log(disk, &state).is_some(), state.role.offsets().high_watermark);
+        let is_here = self.checkpointed_log(disk, &state).is_some();
+        let high_watermark = state.role.offsets().high_watermark;
         let mut next = state.log.as_mut().filter(|_| is_here).and_then(|log| log.begin_snapshot(high_watermark));
         drop(state);
         while let Some(pending) = next {

@@ -39,7 +39,8 @@ impl Partition {
         if leader.leader_epoch() != leader_epoch || !self.is_serving() || self.is_unusable() {
             return None;
         }
-        let (offsets, topic) = (leader.offsets(), &state.config.topic);
+        let offsets = leader.offsets();
+        let topic = &state.config.topic;
         Some(MirrorPosition {
             phase: state.config.mirror_phase?,
             offsets,

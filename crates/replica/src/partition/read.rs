@@ -312,7 +312,8 @@ impl Partition {
         if is_follower(&state) && offsets.high_watermark < request.offset {
             return Err(ErrorCode::OffsetNotAvailable);
         }
-        let (max_bytes, at_least_one_batch) = (request.max_bytes, request.at_least_one_batch);
+        let max_bytes = request.max_bytes;
+        let at_least_one_batch = request.at_least_one_batch;
         let has_space = max_bytes > 0 || at_least_one_batch;
         let offset = request.offset.max(log.log_start_offset());
         if request.offset < offset && has_space {

@@ -246,7 +246,8 @@ impl Partition {
     /// That ends when it subscribes as a follower, or has neither a session nor this broker's promise. It can renew
     /// neither after the election.
     pub fn may_former_leader_serve(&self, is_live: impl Fn(BrokerId) -> bool) -> bool {
-        let (state, now_ms) = (self.state.lock(), self.context.now_ms());
+        let state = self.state.lock();
+        let now_ms = self.context.now_ms();
         let mut leased = state.former_leaders.leased_at(now_ms);
         leased.any(|id| is_live(id) && !state.streams.contains_key(&id))
             || matches!(&state.role, Role::Leader(leader) if leader.is_bound_by_promise())

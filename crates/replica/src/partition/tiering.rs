@@ -253,7 +253,8 @@ impl Partition {
         leader_epoch: LeaderEpoch,
     ) -> Result<(), ReplicaOffline> {
         let (Some(log), Some(remote)) = (&state.log, state.remote_log()) else { return Ok(()) };
-        let (offset, log_end_offset) = (remote.end_offset(), log.log_end_offset());
+        let offset = remote.end_offset();
+        let log_end_offset = log.log_end_offset();
         let last_epoch = remote.epoch_of(offset.plus(-1));
         let diverges = last_epoch.is_some_and(|epoch| log.epochs().contradicts(offset.plus(-1), epoch));
         let go_offline = |error: StorageError| {

@@ -80,7 +80,8 @@ mod tests {
     #[test]
     fn repeated_and_abandoned_watches_use_bounded_memory_and_end_with_the_first_change() {
         let id = TopicPartition { topic_id: TopicId::from_random([1; 16]), partition: PartitionIndex(0) };
-        let (watchers, watcher) = (Watchers::default(), Watcher::default());
+        let watchers = Watchers::default();
+        let watcher = Watcher::default();
         for _ in 0..1000 {
             watchers.add(&watcher);
             watchers.add(&Watcher::default());

@@ -80,7 +80,8 @@ impl DynamicConfig {
 
     pub fn cleaner(&self) -> CleanerConfig {
         let image = self.applied.borrow().clone();
-        let (broker_id, properties) = (self.config.node_id, &self.config.properties);
+        let broker_id = self.config.node_id;
+        let properties = &self.config.properties;
         CleanerConfig::new(&Configs { image: &image, broker_id, properties })
     }
 }

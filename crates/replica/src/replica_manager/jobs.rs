@@ -95,7 +95,8 @@ impl Jobs {
         let checkpoint_interval =
             storage.recovery_point_checkpoint_interval.min(storage.log_start_offset_checkpoint_interval);
 
-        let (job, retention_interval) = (|name| self.scheduler.job(name), storage.retention_check_interval);
+        let job = |name| self.scheduler.job(name);
+        let retention_interval = storage.retention_check_interval;
 
         let isr_changes = send_isr_changes(Arc::clone(broker), Arc::clone(context), Arc::downgrade(partitions));
         let ticks = every(job("replica-checks"), tick_interval, maintenance, inline(Maintenance::tick));
@@ -135,7 +136,8 @@ impl Jobs {
         );
         let failed_disks = LogDirFailureHandler::run(Arc::downgrade(log_dir_failures), log_dirs.disk_failure());
         // A leader whose clock is behind would write records that expire at once, so roles wait for the other clocks.
-        let (mut clocks, applier) = (ClockMonitor::new(broker, &context.clock), Arc::downgrade(applier));
+        let mut clocks = ClockMonitor::new(broker, &context.clock);
+        let applier = Arc::downgrade(applier);
         let images = clocks.first_comparison().then(move |()| ImageApplier::run(applier));
 
         vec![

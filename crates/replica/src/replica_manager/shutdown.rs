@@ -129,7 +129,8 @@ impl LogCloser {
 
     /// Takes the hosted logs, those that no image has claimed, and those that are queued for removal.
     fn take_logs(&self) -> Vec<DirectoryLogs> {
-        let (partitions, disks) = (self.partitions.all(), self.log_dirs.disks());
+        let partitions = self.partitions.all();
+        let disks = self.log_dirs.disks();
         let mut directories = Vec::from_iter(disks.iter().map(|disk| DirectoryLogs {
             disk: Arc::clone(disk),
             offsets: DiskOffsets::of(&partitions, disk),

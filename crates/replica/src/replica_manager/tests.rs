@@ -348,7 +348,8 @@ async fn only_acknowledgements_of_the_latest_subscription_count() {
     cluster.kill(2).await;
     let leader = cluster.leader(id).await;
     let epoch = leader.leader_epoch().expect("the replica is the leader");
-    let (before, after) = (Arc::<DirtySet>::default(), Arc::<DirtySet>::default());
+    let before = Arc::<DirtySet>::default();
+    let after = Arc::<DirtySet>::default();
     assert_eq!(
         leader.on_follower_subscribed(&subscription(2, registered, epoch, 1), &before, 1),
         Ok(FetchPosition::Matches)
@@ -376,7 +377,8 @@ async fn a_late_subscription_from_an_older_stream_does_not_replace_the_current_o
     let leader = cluster.leader(id).await;
     let in_last = subscription(2, registered, leader.leader_epoch().expect("the replica is the leader"), 1);
     let in_earlier = FollowerSubscription { stream: in_last.stream - 1, ..in_last };
-    let (earlier, last) = (Arc::<DirtySet>::default(), Arc::<DirtySet>::default());
+    let earlier = Arc::<DirtySet>::default();
+    let last = Arc::<DirtySet>::default();
     assert_eq!(leader.on_follower_subscribed(&in_last, &last, 1), Ok(FetchPosition::Matches));
     let refused = leader.on_follower_subscribed(&in_earlier, &earlier, 1);
     assert_eq!(refused, Err(ErrorCode::InvalidFetchSessionEpoch));
@@ -684,7 +686,9 @@ async fn a_follower_answers_a_retriable_error_for_offsets_above_its_log_end() {
 async fn a_watcher_learns_of_a_followers_offsets_as_soon_as_they_are_visible() {
     let cluster = Cluster::start(2, &[]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &[]));
-    let (leader, follower, watcher) = (cluster.leader(id).await, cluster.replica(2, id).await, Watcher::default());
+    let leader = cluster.leader(id).await;
+    let follower = cluster.replica(2, id).await;
+    let watcher = Watcher::default();
     watcher.watch(&follower);
     produce(&leader, &["a"]).await.expect("both are in sync");
     until("the high watermark moves", || follower.high_watermark() == Offset(1)).await;

@@ -180,7 +180,8 @@ impl<'a> Sender<'a> {
         if !self.lanes[Class::Throttled as usize].waiting.is_empty() {
             self.reclassify_at.get_or_insert_with(|| Instant::now() + THROTTLE_PAUSE);
         }
-        let (credit_bytes, demand) = (self.own_credit_bytes(), self.lanes.each_ref().map(Lane::demand_bytes));
+        let credit_bytes = self.own_credit_bytes();
+        let demand = self.lanes.each_ref().map(Lane::demand_bytes);
         let has_changed = std::mem::replace(&mut self.announced, (credit_bytes, demand)) != (credit_bytes, demand);
         (has_changed || !settlements.is_empty()).then(|| LeaderFlow::new(credit_bytes, demand, settlements))
     }

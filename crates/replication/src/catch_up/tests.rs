@@ -21,7 +21,9 @@ impl Model {
 
     /// Runs for 40 s. Returns the percentage of the link that was used, and its longest queue in milliseconds.
     fn run(&mut self, mbit_per_second: u64, round_trip_ms: u64) -> (u64, u64) {
-        let (began_us, mut busy_us, mut queue_us) = (self.now_us, 0, 0);
+        let began_us = self.now_us;
+        let mut busy_us = 0;
+        let mut queue_us = 0;
         while self.now_us < began_us + 40_000_000 {
             while let Some((id, grant)) = self.budget.next_grant(true, self.now_us / 1000) {
                 self.link_free_us = self.link_free_us.max(self.now_us) + grant.bytes * 8 / mbit_per_second;
@@ -79,7 +81,10 @@ fn a_leader_behind_a_slow_link_does_not_delay_another() {
         for (leader, bytes) in (0..).zip(batch_bytes) {
             budget.on_demand((BrokerId(leader), 0), [bytes, 0], CREDIT_BYTES);
         }
-        let (mut now_us, mut free_us, mut busy_us, mut arrivals) = (0, [0; 2], [0; 2], BTreeMap::new());
+        let mut now_us = 0;
+        let mut free_us = [0; 2];
+        let mut busy_us = [0; 2];
+        let mut arrivals = BTreeMap::new();
         while now_us < 60_000_000 {
             while let Some((id, grant)) = budget.next_grant(true, now_us / 1000) {
                 let link = usize::from(id.0 == BrokerId(1));

@@ -279,7 +279,8 @@ mod tests {
             (30, 30, vec![(5, 30)], Some(5), Some(0), (-1, 0)),
             (25, 30, vec![(5, 25)], None, Some(0), (-1, 0)),
         ] {
-            let (unreported_fork, unclean_epoch) = (Some(LeaderEpoch(5)), unclean_epoch.map(LeaderEpoch));
+            let unreported_fork = Some(LeaderEpoch(5));
+            let unclean_epoch = unclean_epoch.map(LeaderEpoch);
             let policy = DiscardPolicy { unreported_fork, unclean_epoch, ..VERIFIED };
             let epochs = EpochCache::from_entries(entries.into_iter().map(entry));
             let offsets = LogOffsets { log_start_offset: Offset(start), high_watermark: Offset(committed), ..log().0 };

@@ -210,7 +210,8 @@ fn a_follower_is_unreachable_only_after_silence_and_a_probe_that_failed_in_time(
 #[test]
 fn a_disk_is_slow_after_sustained_slow_flushes() {
     let slow_at_ms = |durations_ms: &[i64]| {
-        let (mut times, mut now_ms) = (FlushTimes::default(), 0);
+        let mut times = FlushTimes::default();
+        let mut now_ms = 0;
         durations_ms.iter().cycle().take(1_000).find_map(|duration_ms| {
             now_ms += duration_ms;
             times.on_flushed(Duration::from_millis(duration_ms.unsigned_abs()), now_ms);
@@ -226,7 +227,8 @@ fn a_disk_is_slow_after_sustained_slow_flushes() {
 
 #[test]
 fn a_hanging_disk_is_slow_and_an_idle_one_is_unknown() {
-    let (mut times, hang) = (FlushTimes::default(), Duration::from_secs(6));
+    let mut times = FlushTimes::default();
+    let hang = Duration::from_secs(6);
     assert_eq!(times.faster_below(hang, 6_000), Some(Duration::from_millis(300)));
     assert_eq!(times.recent(hang), hang, "it is no alternative to another that hangs");
     times.on_flushed(Duration::from_millis(1), 5_900);

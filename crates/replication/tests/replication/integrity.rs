@@ -17,7 +17,8 @@ fn combinations<const N: usize>() -> impl Iterator<Item = [bool; N]> {
 #[test]
 fn every_combination_of_facts_has_its_released_verdict() {
     for [clean, flushed, failed, journal, checkpoint, marks, stale, end, hole, known, start, torn] in combinations() {
-        let (mut directory, mut log) = (DirectoryFacts::default(), LogFacts::default());
+        let mut directory = DirectoryFacts::default();
+        let mut log = LogFacts::default();
         (directory.is_clean_shutdown, directory.has_flushed_marker) = (clean, flushed);
         (directory.has_damaged_journal, directory.has_damaged_checkpoint) = (journal, checkpoint);
         (directory.has_failure_marker, directory.lacks_marks, directory.may_be_stale) = (failed, marks, stale);
@@ -63,7 +64,8 @@ impl Follower {
         let mut policy = DiscardPolicy::default();
         (policy.may_refuse, policy.unclean_epoch) = (true, Some(LeaderEpoch(0)));
         let epochs = EpochCache::from_entries([EpochEntry { epoch: LeaderEpoch(3), start_offset: Offset(10) }]);
-        let (last_run, durability) = (LastRun::default(), Durability::Flush);
+        let last_run = LastRun::default();
+        let durability = Durability::Flush;
         let mut follower = Self { last_run, policy, durability, acknowledged_alone_below: 0, epochs };
         change(&mut follower);
         follower

@@ -35,7 +35,8 @@ const USAGE: &str = "the commands are kill ID, pause ID, resume ID, restart ID, 
 pub fn commands() -> mpsc::Receiver<String> {
     let (sender, receiver) = mpsc::channel(1);
     task::spawn(task::blocking(move || {
-        let (mut input, mut line) = (std::io::stdin().lock(), vec![]);
+        let mut input = std::io::stdin().lock();
+        let mut line = vec![];
         while (&mut input).take(MAX_LINE_BYTES).read_until(b'\n', &mut line).is_ok_and(|bytes| bytes > 0) {
             let is_skipped = line.ends_with(b"\n") || input.skip_until(b'\n').is_ok();
             if !is_skipped || sender.blocking_send(String::from_utf8_lossy(&line).into_owned()).is_err() {

@@ -12,7 +12,8 @@ use crate::cluster::ClusterArguments;
 
 /// Changes no file.
 pub fn check(arguments: &ClusterArguments) -> anyhow::Result<()> {
-    let (data_dir, brokers) = (&arguments.data_dir, usize::from(arguments.brokers));
+    let data_dir = &arguments.data_dir;
+    let brokers = usize::from(arguments.brokers);
     let directory = data_dir.display();
     let last_started = LocalCluster::read(data_dir).ok();
     if let Some(cluster) = last_started.as_ref().filter(|cluster| cluster.has_processes(data_dir) && cluster.is_live())

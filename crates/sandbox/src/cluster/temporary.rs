@@ -93,7 +93,8 @@ pub fn run_janitor() -> anyhow::Result<()> {
 
 /// Completes when the process that started this one exits.
 pub fn parent_exit() -> anyhow::Result<impl Future<Output = ()>> {
-    let (parent, session) = (getppid(), session_of(getpid()));
+    let parent = getppid();
+    let session = session_of(getpid());
     // A process has the session of the one that started it, unless it leads its own.
     let is_adopted =
         session != getpid().as_raw_pid() && parent.is_some_and(|it| ![session, -1].contains(&session_of(it)));

@@ -46,7 +46,8 @@ pub fn run(arguments: &Arguments) -> anyhow::Result<()> {
         for topic in [TRANSFERS, LEDGER] {
             load::create_topic(bootstrap, topic, PARTITIONS, STEP_TIMEOUT).await?;
         }
-        let (transfers, is_done) = (RefCell::default(), Cell::new(false));
+        let transfers = RefCell::default();
+        let is_done = Cell::new(false);
         let mut demo = Demo { faults: Faults { brokers, bootstrap, timeline }, transfers: &transfers };
         let faults = async { demo.inject_faults(arguments.rounds).await.inspect(|_| is_done.set(true)) };
         let (_processor, ()) = tokio::try_join!(faults, topics::write_transfers(bootstrap, &transfers, &is_done))?;
@@ -104,8 +105,8 @@ impl Demo<'_> {
         let admin = &mut self.faults.admin().await?;
         let mut read =
             async |level| within_limit("the ledger", topics::read_ledger(admin, self.faults.bootstrap, level)).await;
-        let (committed, all) =
-            (read(IsolationLevel::ReadCommitted).await?, read(IsolationLevel::ReadUncommitted).await?);
+        let committed = read(IsolationLevel::ReadCommitted).await?;
+        let all = read(IsolationLevel::ReadUncommitted).await?;
         let audit = Audit::new(&self.transfers.borrow(), if read_uncommitted { &all } else { &committed });
         println!("\n  {:<10}{:>10}{:>10}", "account", "expected", "balance");
         for (account, expected, balance) in audit.balances {

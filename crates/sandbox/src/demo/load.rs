@@ -257,7 +257,8 @@ async fn produce(
             let number = next;
             next += 1;
             let record = ProducerRecord { value: Some(number.to_string().into()), ..template.clone() };
-            let (produced_ms, shared) = (now_ms(), Arc::clone(&seen));
+            let produced_ms = now_ms();
+            let shared = Arc::clone(&seen);
             seen.lock().produced_ms.push(produced_ms);
             let taken = producer.produce(record, move |outcome| {
                 let mut shared = shared.lock();

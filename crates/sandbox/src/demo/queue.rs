@@ -105,7 +105,8 @@ impl Demo<'_> {
 
     /// Returns the workers that are still running.
     async fn inject_faults(&mut self, arguments: &Arguments) -> anyhow::Result<Vec<Worker>> {
-        let (bootstrap, ledger) = (self.faults.bootstrap, Arc::clone(&self.ledger));
+        let bootstrap = self.faults.bootstrap;
+        let ledger = Arc::clone(&self.ledger);
         let start = || Worker::start(bootstrap, arguments.accept_early, Arc::clone(&ledger));
         let mut workers = (0..WORKERS).map(|_| start()).collect::<Result<Vec<_>, _>>()?;
         self.faults.note(format!("{WORKERS} workers take jobs from one partition; job {POISON} always fails"));
@@ -145,7 +146,8 @@ async fn submit_jobs(bootstrap: &str, is_done: &Cell<bool>) -> anyhow::Result<Jo
     while !is_done.get() {
         let mut sent = Vec::new();
         for _ in 0..WORKERS {
-            let (topic, value) = (JOBS.to_owned(), Some(job.to_string().into()));
+            let topic = JOBS.to_owned();
+            let value = Some(job.to_string().into());
             sent.push(producer.send(ProducerRecord { topic, value, ..ProducerRecord::default() }).await?);
             job += 1;
         }
@@ -158,8 +160,8 @@ async fn submit_jobs(bootstrap: &str, is_done: &Cell<bool>) -> anyhow::Result<Jo
 }
 
 async fn read_dead_letters(bootstrap: &str) -> anyhow::Result<BTreeSet<Job>> {
-    let (mut consumer, partition) =
-        (Consumer::new(ConsumerConfig::new(bootstrap)), TopicPartition::new(DEAD_LETTERS, 0));
+    let mut consumer = Consumer::new(ConsumerConfig::new(bootstrap));
+    let partition = TopicPartition::new(DEAD_LETTERS, 0);
     consumer.assign([(partition.clone(), Start::Earliest)]);
     let mut jobs = BTreeSet::new();
     while consumer.current_lag(&partition) != Some(0) {

@@ -98,7 +98,8 @@ impl Demo {
             |partition| Load::start(bootstrap, partition, RECORDS_PER_SECOND, PADDING_BYTES, timeline.started());
         let loads = partitions().map(start).collect();
         timeline.print(format!("writing to {TOPIC}: {PARTITIONS} partitions, {REPLICATION_FACTOR} replicas, acks=all"));
-        let (shown, progress_shown_at) = (Status::default(), Instant::now());
+        let shown = Status::default();
+        let progress_shown_at = Instant::now();
         Ok(Self { balancer: Client::new(admin), timeline, loads, shown, progress_shown_at })
     }
 
@@ -175,7 +176,8 @@ impl Demo {
             // A new broker is down until it has started, and each is unreported for a moment after an election.
             if !is_known && broker.replicas > 0 && matches!(broker.condition.as_str(), "down" | "dead") {
                 let wait = broker.dead_in_ms.map(|ms| format!(", and counts as dead in {} s", ms.div_ceil(1000)));
-                let (id, condition) = (broker.id, &broker.condition);
+                let id = broker.id;
+                let condition = &broker.condition;
                 self.timeline.print(format!("balancer: broker {id} is {condition}{}", wait.unwrap_or_default()));
             }
         }
@@ -192,7 +194,8 @@ impl Demo {
             self.progress_shown_at = Instant::now();
         }
         let sum = |bytes: fn(&Move) -> u64| status.running.iter().map(bytes).sum::<u64>() / 1024;
-        let (copied, total) = (sum(|it| it.copied_bytes), sum(|it| it.bytes));
+        let copied = sum(|it| it.copied_bytes);
+        let total = sum(|it| it.bytes);
         if total > 0 && self.progress_shown_at.elapsed() >= PROGRESS_INTERVAL {
             let left = status.remaining_ms.map(|ms| format!(", about {} s left", ms.div_ceil(1000)));
             self.timeline.print(format!("balancer: copied {copied} of {total} KiB{}", left.unwrap_or_default()));
@@ -216,7 +219,9 @@ impl Demo {
     async fn verify(&mut self, bootstrap: &str) -> anyhow::Result<()> {
         self.timeline.print("no more records; reading everything back");
         self.loads.iter().for_each(Load::stop);
-        let (mut total, mut read, mut damaged) = (Verdict::default(), 0, vec![]);
+        let mut total = Verdict::default();
+        let mut read = 0;
+        let mut damaged = vec![];
         for (partition, load) in partitions().zip(&self.loads) {
             let history = load.finish(STEP_TIMEOUT).await;
             let mut history = history.context("a producer or a consumer did not finish in time")?;

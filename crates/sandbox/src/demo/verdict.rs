@@ -75,7 +75,8 @@ pub fn judge(history: &History) -> Verdict {
         records.iter().for_each(|(_, number)| *times.entry(*number).or_default() += 1);
         times
     };
-    let (times_logged, times_consumed) = (times_in(&history.log), times_in(&history.consumed));
+    let times_logged = times_in(&history.log);
+    let times_consumed = times_in(&history.consumed);
     let acknowledged = || history.acknowledged.keys().copied();
     let mut reordered = Vec::new();
     let mut latest = None;

@@ -42,7 +42,9 @@ impl Comparison<'_> {
     }
 
     fn resolve(&mut self, reader_id: TypeId, writer_id: TypeId) -> Result<Problems, TooComplex> {
-        let (reader, writer, roles) = (&self.reader[reader_id], &self.writer[writer_id], self.roles);
+        let reader = &self.reader[reader_id];
+        let writer = &self.writer[writer_id];
+        let roles = self.roles;
         let mut problems = Problems::default();
         match (&reader.kind, &writer.kind) {
             (_, Kind::Union(branches)) => {
@@ -82,7 +84,8 @@ impl Comparison<'_> {
 
     /// Reports the problems inside a corresponding branch, because they name the field that broke.
     fn union(&mut self, branches: &[TypeId], writer_id: TypeId) -> Result<Problems, TooComplex> {
-        let (reader, writer) = (self.reader, &self.writer[writer_id]);
+        let reader = self.reader;
+        let writer = &self.writer[writer_id];
         self.effort.spend(branches.len() / 16)?;
         let missing = self.roles.reader_lacks(format_args!("a branch for {}", describe(writer)));
         let mut problems = Problems::one("MISSING_UNION_BRANCH", missing);

@@ -270,7 +270,8 @@ fn text(members: &mut Members, name: &str) -> Result<Option<String>, SchemaError
 /// Blanks the comments that Java's parser allows. Lines and columns stay in place for error messages.
 fn without_comments(mut rest: &str) -> String {
     let mut out = String::with_capacity(rest.len());
-    let (mut in_string, mut is_escaped) = (false, false);
+    let mut in_string = false;
+    let mut is_escaped = false;
     while let Some(next) = rest.chars().next() {
         let comment_end = match rest.as_bytes() {
             [b'/', b'/', ..] if !in_string => rest.find(['\n', '\r']).unwrap_or(rest.len()),

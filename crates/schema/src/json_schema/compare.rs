@@ -88,7 +88,8 @@ impl Comparison<'_> {
             self.reader.reused.insert((reader, writer, types));
             return self.effort.leave(problems.clone());
         }
-        let (reader_start, writer_start) = (self.reader.compatible.len(), self.writer.compatible.len());
+        let reader_start = self.reader.compatible.len();
+        let writer_start = self.writer.compatible.len();
         self.reader.known.insert((reader, writer, types), Problems::default());
         let changed_meaning = self.meanings(reader, writer, types)?;
         let problems = match &written.values {
@@ -439,7 +440,9 @@ fn is_implied(reader: &Option<Bound>, writer: &Option<Bound>, looser: Ordering) 
 
 /// Labels for the properties and items that a node and its combined subschemas can evaluate.
 fn evaluated(schema: &Schema, node: &Node, effort: &mut Effort) -> Result<Vec<String>, TooComplex> {
-    let (mut labels, mut queue, mut seen) = (Vec::new(), vec![node], HashSet::new());
+    let mut labels = Vec::new();
+    let mut queue = vec![node];
+    let mut seen = HashSet::new();
     while let Some(node) = queue.pop() {
         labels.extend(node.properties.keys().chain(node.pattern_properties.keys()).cloned());
         labels.extend((0..node.prefix_items.len()).map(|index| format!("[{index}]")));

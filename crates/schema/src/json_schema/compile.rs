@@ -110,7 +110,8 @@ impl<'a> Compiler<'a> {
         node.one_of = self.list(json, "oneOf")?;
         node.not = self.one(json, "not")?;
         if let Some(condition) = self.one(json, "if")? {
-            let (then, otherwise) = (self.one(json, "then")?, self.one(json, "else")?);
+            let then = self.one(json, "then")?;
+            let otherwise = self.one(json, "else")?;
             node.condition = Some([condition, then.unwrap_or_default(), otherwise.unwrap_or_default()]);
         }
         // Without other subschemas of the same value, unevaluated properties are simply additional ones.
@@ -172,7 +173,8 @@ impl<'a> Compiler<'a> {
     }
 
     fn named(&mut self, json: &'a Json, keyword: &str) -> Result<IndexMap<String, NodeId>, SchemaError> {
-        let (outer, mut ids) = (self.place, IndexMap::new());
+        let outer = self.place;
+        let mut ids = IndexMap::new();
         for (name, inner) in read(json, keyword, "an object", Json::as_object)?.into_iter().flatten() {
             self.place = name;
             ids.insert(name.clone(), self.subschema(inner).map_err(|error| error.within(format_args!("{name:?}")))?);

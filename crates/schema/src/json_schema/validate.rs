@@ -165,7 +165,8 @@ impl<'a> Validator<'a> {
 
     /// Counts the matches. Without one, it returns the error of the alternative that came closest.
     fn alternatives(&mut self, ids: &[NodeId], value: &Json, evaluated: &mut Evaluated) -> Result<usize, DataError> {
-        let (mut matches, mut closest) = (0, None);
+        let mut matches = 0;
+        let mut closest = None;
         for id in ids {
             match self.attempt(*id, value)? {
                 Ok(more) => {
@@ -185,7 +186,9 @@ impl<'a> Validator<'a> {
     fn array(&mut self, node: &Node, items: &[Json], evaluated: &mut Evaluated) -> Result<(), DataError> {
         node.item_count.check(items.len(), "items")?;
         evaluated.sort_unstable();
-        let (earlier, mut contained, mut seen) = (std::mem::take(evaluated), 0, HashSet::new());
+        let earlier = std::mem::take(evaluated);
+        let mut contained = 0;
+        let mut seen = HashSet::new();
         for (index, item) in items.iter().enumerate() {
             self.check(node.item(index), item).map_err(|error| error.at(index))?;
             let mut is_evaluated =

@@ -103,7 +103,9 @@ impl Comparison {
                 if existing.is_some() { "FIELD_MOVED_TO_EXISTING_ONEOF" } else { "MULTIPLE_FIELDS_MOVED_TO_ONEOF" };
             for moved in written.iter().filter(|field| *field != anchor) {
                 if existing.is_none() || oneof_of(moved) != oneof_of(anchor) {
-                    let (Roles { reader, writer }, name, other) = (self.roles, oneof.name(), anchor.name());
+                    let Roles { reader, writer } = self.roles;
+                    let name = oneof.name();
+                    let other = anchor.name();
                     let description =
                         format!("it shares the oneof {name} with {other} in {reader}, and {writer} can set both");
                     self.report(kind, moved.full_name(), description);
@@ -141,6 +143,7 @@ fn describe(field: &FieldDescriptor) -> String {
     if field.is_map() {
         return "a map".to_owned();
     }
-    let (label, group) = (if field.is_list() { "repeated " } else { "" }, if field.is_group() { "group " } else { "" });
+    let label = if field.is_list() { "repeated " } else { "" };
+    let group = if field.is_group() { "group " } else { "" };
     format!("{label}{group}{}", type_name(&field.kind()))
 }

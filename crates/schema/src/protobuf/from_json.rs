@@ -120,7 +120,8 @@ impl Reader {
         let Some(entry) = kind.as_message().filter(|_| field.is_map()) else {
             return self.values(&kind, field.is_list(), json, depth);
         };
-        let (keys, values) = (entry.map_entry_key_field().kind(), entry.map_entry_value_field().kind());
+        let keys = entry.map_entry_key_field().kind();
+        let values = entry.map_entry_value_field().kind();
         let mut entries = HashMap::new();
         for (name, member) in json.as_object().ok_or_else(|| DataError::expected("an object", json))? {
             let key = name.parse().ok().filter(|_| keys == Kind::Bool).map_or_else(|| name.as_str().into(), Json::Bool);

@@ -39,7 +39,8 @@ impl Schema {
     }
 
     fn link_with(text: &str, dependencies: &[Dependency], names: OptionNames) -> Result<Self, SchemaError> {
-        let (mut files, mut vetting) = (HashMap::new(), Vetting::default());
+        let mut files = HashMap::new();
+        let mut vetting = Vetting::default();
         for Dependency { name, text } in dependencies {
             let file =
                 read(name, text, &mut vetting).map_err(|error| error.within(format_args!("reference {name}")))?;

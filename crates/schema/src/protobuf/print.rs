@@ -85,7 +85,8 @@ impl Printer<'_> {
         let mut out = String::new();
         let mut extended = BTreeMap::<_, String>::new();
         for extension in extensions {
-            let (declared, kind) = (extension.field_descriptor_proto(), extension.kind());
+            let declared = extension.field_descriptor_proto();
+            let kind = extension.kind();
             let head = format!("extend .{}", extension.containing_message().full_name());
             let start =
                 format!("{}{}", self.label(declared), self.type_of(extension.full_name(), &kind, extension.is_group()));
@@ -157,7 +158,8 @@ impl Printer<'_> {
     }
 
     fn field(&self, field: &FieldDescriptor, is_map: bool, conflicts: &HashSet<String>) -> String {
-        let (declared, kind) = (field.field_descriptor_proto(), field.kind());
+        let declared = field.field_descriptor_proto();
+        let kind = field.kind();
         let type_of = |field: &FieldDescriptor| self.type_of(field.full_name(), &field.kind(), field.is_group());
         let start = match &kind {
             Kind::Message(entry) if is_map => {
@@ -238,8 +240,8 @@ impl Printer<'_> {
             format!("({}.{})", if is_stream { "stream " } else { "" }, message.full_name())
         };
         let methods = service.methods().map(|method| {
-            let (input, output) =
-                (end(method.is_client_streaming(), method.input()), end(method.is_server_streaming(), method.output()));
+            let input = end(method.is_client_streaming(), method.input());
+            let output = end(method.is_server_streaming(), method.output());
             let head = format!("rpc {} {input} returns {output}", method.name());
             let options = statements(&self.options(method.full_name(), &method.options()));
             if options.is_empty() { head + ";\n" } else { block(&head, &options) }

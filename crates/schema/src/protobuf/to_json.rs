@@ -70,7 +70,8 @@ impl Writer {
     }
 
     fn any(&mut self, any: &DynamicMessage, depth: usize) -> Result<Option<Json>, DataError> {
-        let (url, bytes) = (any.get_field_by_number(1), any.get_field_by_number(2));
+        let url = any.get_field_by_number(1);
+        let bytes = any.get_field_by_number(2);
         let (Some(Value::String(url)), Some(Value::Bytes(bytes))) = (url.as_deref(), bytes.as_deref()) else {
             return Ok(None);
         };

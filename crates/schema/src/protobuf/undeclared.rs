@@ -165,7 +165,9 @@ fn assignment(option: &UninterpretedOption) -> (String, String) {
 
 /// The parser puts a space between all tokens, but Java's takes none within a number or a name.
 fn tightened(tokens: &str) -> String {
-    let (mut out, mut in_string, mut is_escaped) = (String::new(), false, false);
+    let mut out = String::new();
+    let mut in_string = false;
+    let mut is_escaped = false;
     for next in tokens.chars() {
         if !in_string && matches!(next, '.' | ':' | ',' | ']') {
             out.truncate(out.trim_end().len());

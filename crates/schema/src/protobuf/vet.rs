@@ -171,7 +171,9 @@ fn check_map_entry(message: &DescriptorProto) -> Result<(), SchemaError> {
 
 /// The depth of the messages in an option's value.
 fn nesting(text: &str) -> Result<usize, SchemaError> {
-    let (mut depth, mut deepest, mut quote) = (0_usize, 0, None);
+    let mut depth = 0_usize;
+    let mut deepest = 0;
+    let mut quote = None;
     let mut bytes = text.bytes();
     while let Some(byte) = bytes.next() {
         match (quote, byte) {

@@ -48,7 +48,8 @@ impl WellKnown {
 
 /// The number in a [`WellKnown::Decimal`].
 pub fn decimal(message: &DynamicMessage) -> Result<Decimal, DataError> {
-    let (unscaled, scale) = (message.get_field_by_number(1), message.get_field_by_number(3));
+    let unscaled = message.get_field_by_number(1);
+    let scale = message.get_field_by_number(3);
     let parts = unscaled.as_deref().and_then(Value::as_bytes).zip(scale.as_deref().and_then(Value::as_i32));
     let (unscaled, scale) = parts.ok_or_else(|| DataError::new("not a decimal"))?;
     Decimal::from_bytes(unscaled, scale)

@@ -98,8 +98,8 @@ fn values_are_exact_or_refused() {
 
 #[test]
 fn the_last_day_of_the_calendar_is_a_timestamp() {
-    let (schema, never) =
-        (parse(Avro, "{'type':'long','logicalType':'timestamp-millis'}"), r#""9999-12-31T23:59:59.999Z""#);
+    let schema = parse(Avro, "{'type':'long','logicalType':'timestamp-millis'}");
+    let never = r#""9999-12-31T23:59:59.999Z""#;
     assert_eq!(copies(&schema, &[never, "253402300799999"]), format!("{never}\n{never}\n"));
 }
 
@@ -138,7 +138,8 @@ fn a_break_names_its_field() {
         record,
         &[("", "{'name':'a','type':'int'}"), (&nested("int"), &nested("long")), (&nested("long"), &nested("int"))],
     ));
-    let (old, new) = (record("{'name':'a','type':'int'}"), record(""));
+    let old = record("{'name':'a','type':'int'}");
+    let new = record("");
     assert_eq!(Level::ALL.map(|level| level.check(&new, &old).len()), [0, 0, 0, 1, 1, 1, 1]);
 }
 

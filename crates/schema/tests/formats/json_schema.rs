@@ -102,7 +102,9 @@ fn references_into_values_cannot_multiply_them() {
     for keyword in ["default", "const"] {
         let reference = |depth: usize| format!("{{'$ref':'#/x{}'}}", format!("/{keyword}").repeat(depth));
         let references = (0..40).map(reference).collect::<Vec<_>>().join(",");
-        let (open, items, close) = (format!("{{'{keyword}':").repeat(40), "null,".repeat(20_000), "}".repeat(40));
+        let open = format!("{{'{keyword}':").repeat(40);
+        let items = "null,".repeat(20_000);
+        let close = "}".repeat(40);
         let text = format!("{{'allOf':[{references}],'x':{open}[{items}null]{close}}}");
         assert_eq!(refusals(Format::Json, &[&text]), "the value expands to more than 64 MiB\n");
     }
@@ -114,7 +116,8 @@ fn a_failed_alternative_does_not_hide_a_break_in_a_recursive_type() {
         "{'properties':{'p':{'anyOf':[{'$ref':'#/$defs/A'},{'type':'object'}]},'q':{'$ref':'#/$defs/B'}},'$defs':{
         'A':{'type':'object','properties':{'b':{'$ref':'#/$defs/B'},'x':{'type':'string'}}},
         'B':{'type':'object','properties':{'a':{'$ref':'#/$defs/A'}}}}}";
-    let (old, new) = (schema(text), schema(&text.replace("string", "integer")));
+    let old = schema(text);
+    let new = schema(&text.replace("string", "integer"));
     assert!(Level::Backward.check(&old, &old).is_empty());
     assert!(Level::Backward.check(&new, &old)[0].path.starts_with("q.a"));
 }

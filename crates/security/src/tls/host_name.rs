@@ -13,7 +13,8 @@ use super::certificate;
 /// the last common name counts.
 pub(super) fn verify(certificate: &X509Certificate<'_>, expected: &ServerName<'_>) -> Result<(), Error> {
     let extension = certificate.subject_alternative_name().map_err(|_| CertificateError::BadEncoding)?;
-    let (mut names, mut addresses) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut addresses = Vec::new();
     for name in extension.iter().flat_map(|extension| &extension.value.general_names) {
         match *name {
             GeneralName::DNSName(name) => names.push(name.to_owned()),
@@ -45,7 +46,8 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
 
 /// Wildcards count only in the first of several labels, and each stands for any part of it.
 pub(super) fn matches(template: &str, host: &str) -> bool {
-    let (template, host) = (template.to_ascii_lowercase(), host.trim_end_matches('.').to_ascii_lowercase());
+    let template = template.to_ascii_lowercase();
+    let host = host.trim_end_matches('.').to_ascii_lowercase();
     let (Some((wildcards, domain)), Some((label, host_domain))) = (template.split_once('.'), host.split_once('.'))
     else {
         return template == host;

@@ -153,7 +153,9 @@ fn decode_jks(bytes: &[u8], password: Password<'_>) -> Result<Vec<jks::Entry>, S
     }
     let mut read_entries = || -> jks::Result<_> {
         let mut header = Decoder::new(&mut content);
-        let (_magic, version, count) = (header.read_u32()?, header.read_u32()?, header.read_u32()?);
+        let _magic = header.read_u32()?;
+        let version = header.read_u32()?;
+        let count = header.read_u32()?;
         let read_entry = |_| {
             check_chain_length(content)?;
             Ok(Decoder::new(&mut content).read_entry(version)?.1)
@@ -169,7 +171,9 @@ fn check_chain_length(mut entry: &[u8]) -> jks::Result<()> {
     if decoder.read_u32()? != jks::common::PRIVATE_KEY_TAG {
         return Ok(());
     }
-    let (_alias, _created, key_bytes) = (decoder.read_string()?, decoder.read_u64()?, decoder.read_u32()?);
+    let _alias = decoder.read_string()?;
+    let _created = decoder.read_u64()?;
+    let key_bytes = decoder.read_u32()?;
     let mut chain = entry.get(key_bytes as usize..).unwrap_or_default();
     let count = Decoder::new(&mut chain).read_u32()?;
     if count as usize > chain.len() {

@@ -203,7 +203,8 @@ async fn changed_files_are_loaded_and_bad_ones_change_nothing() {
     // Swaps a symbolic link, as Kubernetes does.
     let mut publish = |content: &str| {
         version += 1;
-        let (file, link) = (directory.path().join(version.to_string()), directory.path().join("link"));
+        let file = directory.path().join(version.to_string());
+        let link = directory.path().join("link");
         fs::write(&file, content).unwrap();
         symlink(file, &link).unwrap();
         fs::rename(link, &path).unwrap();
@@ -245,7 +246,8 @@ async fn provided_pem_follows_a_new_authority_and_a_mismatched_pair_changes_noth
             fs::write(directory.path().join(name), text).unwrap();
         }
     };
-    let (old, new) = (Fixture::new(), Fixture::new());
+    let old = Fixture::new();
+    let new = Fixture::new();
     publish(&old, 3);
     let values = SETTINGS.map(|name| {
         let path = directory.path().join(name);
@@ -253,7 +255,8 @@ async fn provided_pem_follows_a_new_authority_and_a_mismatched_pair_changes_noth
         follow_provider(name, "${reference}", read().unwrap(), read)
     });
     let pairs: Vec<_> = SETTINGS.into_iter().zip(values.iter().map(String::as_str)).collect();
-    let (acceptor, connector) = (old.acceptor(&pairs), old.connector(&pairs));
+    let acceptor = old.acceptor(&pairs);
+    let connector = old.connector(&pairs);
 
     publish(&new, 1);
     assert_contains(acceptor.reload().unwrap_err(), "does not belong to the certificate");

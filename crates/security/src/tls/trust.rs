@@ -41,7 +41,9 @@ pub(super) struct Trust {
 impl Trust {
     /// Skips corrupt certificates.
     pub fn new(certificates: &[CertificateDer<'_>]) -> Self {
-        let (mut authorities, mut names, mut trusted) = (RootCertStore::empty(), Vec::new(), HashSet::new());
+        let mut authorities = RootCertStore::empty();
+        let mut names = Vec::new();
+        let mut trusted = HashSet::new();
         for der in certificates {
             let Some(parsed) = certificate::parse(der) else { continue };
             let is_authority = may_issue(&parsed) && authorities.add(der.clone()).is_ok();

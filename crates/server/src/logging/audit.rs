@@ -38,8 +38,8 @@ static FILE: OnceLock<Arc<LineQueue>> = OnceLock::new();
 pub fn open_file(config: &BrokerConfig) -> anyhow::Result<()> {
     let values = config.values();
     let Some(path) = values.text("vltava.audit.log.file") else { return Ok(()) };
-    let (max_bytes, max_files) =
-        (values.unsigned("vltava.audit.log.max.bytes"), values.size("vltava.audit.log.max.files"));
+    let max_bytes = values.unsigned("vltava.audit.log.max.bytes");
+    let max_files = values.size("vltava.audit.log.max.files");
     let mut file = RotatingFile::new(path.clone().into(), max_bytes, max_files, |_| {});
     file.append(b"").with_context(|| format!("vltava.audit.log.file: cannot write to {path}"))?;
     let queue = LineQueue::start("audit-log", AuditFile(file), &DROPPED_AUDIT_LINES)?;

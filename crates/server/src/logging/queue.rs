@@ -56,7 +56,8 @@ struct State {
 impl LineQueue {
     /// Starts the thread, which lives as long as the process. `dropped` counts the lines that never reach the output.
     pub fn start(thread_name: &str, output: impl Output, dropped: &'static AtomicU64) -> io::Result<Arc<Self>> {
-        let (has_lines, has_progress) = (Condvar::new(), Condvar::new());
+        let has_lines = Condvar::new();
+        let has_progress = Condvar::new();
         let queue = Arc::new(Self { state: Mutex::default(), has_lines, has_progress, dropped });
         let writer = Arc::clone(&queue);
         std::thread::Builder::new().name(thread_name.to_owned()).spawn(move || writer.write_all(output))?;
@@ -181,7 +182,8 @@ mod tests {
     }
 
     fn start(dropped: &'static AtomicU64) -> (Arc<LineQueue>, impl Fn() -> String, Sender<io::Result<()>>) {
-        let ((shown, lines), (outcomes, script)) = (channel(), channel());
+        let (shown, lines) = channel();
+        let (outcomes, script) = channel();
         let queue = LineQueue::start("test", Scripted(shown, script), dropped).unwrap();
         (queue, move || lines.recv_timeout(TIMEOUT).unwrap(), outcomes)
     }

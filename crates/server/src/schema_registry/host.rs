@@ -51,7 +51,8 @@ impl Host for BrokerHost {
         Box::pin(async move {
             let broker = self.broker()?;
             let stream = schemas::connect(&broker, leader).await.map_err(LogError::Transient)?;
-            let (mut connection, image) = (Connection::from_stream(stream, options), broker.image());
+            let mut connection = Connection::from_stream(stream, options);
+            let image = broker.image();
             if identity::is_other_broker(&mut connection, &image.cluster_id, leader).await? {
                 if let Some(registration) = image.broker(leader) {
                     net::forget_addresses(&registration.peer.host);

@@ -60,7 +60,8 @@ async fn serve(config: &Config) -> anyhow::Result<()> {
     if let Some(level) = config.compatibility {
         let stored = persist(async || registry.initialize_compatibility(level).await).await?;
         if stored != level {
-            let (stored, level) = (stored.name(), level.name());
+            let stored = stored.name();
+            let level = level.name();
             warn!("the compatibility level is {stored}, not {level}: it is stored, and PUT /config changes it");
         }
     }

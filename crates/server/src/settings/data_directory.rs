@@ -16,7 +16,8 @@ use vltava_storage::returning::ReturnStage;
 /// Sets `log.dirs` if the package has a default for it. Returns warnings.
 pub fn choose(properties: &mut BTreeMap<String, String>, image_default: Option<String>) -> anyhow::Result<Vec<String>> {
     let service_default = std::env::var("VLTAVA_DEFAULT_LOG_DIR").ok();
-    let (several, single) = (Values::new(properties).list("log.dirs"), Values::new(properties).list("log.dir"));
+    let several = Values::new(properties).list("log.dirs");
+    let single = Values::new(properties).list("log.dir");
     if !several.is_empty() || properties.contains_key("log.dir") {
         if let Some(default) = service_default {
             ensure_no_data_is_left_behind(&default, if several.is_empty() { &single } else { &several })?;

@@ -34,7 +34,8 @@ const NOT_PROPERTIES: [&str; 18] = [
 /// Bitnami's `KAFKA_CFG_A_B` is `a.b` too and takes precedence; its `KAFKA_KRAFT_CLUSTER_ID` is `cluster.id`. In its
 /// names, the listeners `SASL_SSL` and `SASL_PLAINTEXT` keep their single underscore.
 pub fn properties(variables: impl Iterator<Item = (String, String)>) -> BTreeMap<String, String> {
-    let (mut properties, mut prefixed) = (BTreeMap::new(), BTreeMap::new());
+    let mut properties = BTreeMap::new();
+    let mut prefixed = BTreeMap::new();
     for (variable, value) in variables {
         if variable == "CLUSTER_ID" {
             properties.insert("cluster.id".to_owned(), value);

@@ -16,7 +16,8 @@ pub fn name_controller_listener(properties: &mut BTreeMap<String, String>) {
     let listeners = |setting| -> Vec<(String, String)> {
         Values::new(properties).list(setting).iter().filter_map(|listener| name_and_port(listener)).collect()
     };
-    let (advertised, own_port) = (listeners("advertised.listeners"), own_voter_port(properties));
+    let advertised = listeners("advertised.listeners");
+    let own_port = own_voter_port(properties);
     let is_hidden = |name: &str| !advertised.is_empty() && advertised.iter().all(|(other, _)| other != name);
     let inter_broker = Values::new(properties).text("inter.broker.listener.name");
     let inter_broker = inter_broker.unwrap_or_else(|| "PLAINTEXT".to_owned()).to_ascii_uppercase();

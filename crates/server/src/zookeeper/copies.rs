@@ -97,7 +97,8 @@ fn advice(quorum: &str, node_id: i32, address: &HostPort) -> String {
 
 /// The id and port of a third broker. Tutorials count both up in even steps.
 fn guess_third(one: (i32, u16), other: (i32, u16)) -> (i32, u16) {
-    let (low, high) = (one.min(other), one.max(other));
+    let low = one.min(other);
+    let high = one.max(other);
     let (id, port) = if i64::from(high.0) - i64::from(low.0) == 2 {
         (low.0 + 1, Some(low.1.midpoint(high.1)))
     } else {

@@ -29,7 +29,8 @@ pub async fn run(own_id: BrokerId, quorum: &Handle, running: &watch::Receiver<BT
 }
 
 fn next_change(own_id: BrokerId, quorum: &Handle, running: &BTreeSet<BrokerId>) -> Option<VoterChange> {
-    let (status, image) = (quorum.status(), quorum.images().borrow().clone());
+    let status = quorum.status();
+    let image = quorum.images().borrow().clone();
     // A new leader's image may lack the latest change of voters.
     if status.leader != Some(own_id) || image.term != status.term || VoterChange::check_enabled(&image).is_err() {
         return None;

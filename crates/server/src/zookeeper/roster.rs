@@ -139,7 +139,8 @@ mod tests {
 
     #[test]
     fn only_running_members_count_as_a_separate_cluster() {
-        let (roster, all) = (Roster::parse(THREE).unwrap(), [1, 2, 1001].map(BrokerId).into());
+        let roster = Roster::parse(THREE).unwrap();
+        let all = [1, 2, 1001].map(BrokerId).into();
         assert_eq!(roster.separate_from("y", &all), [at("a")]);
         assert_eq!(roster.separate_from("x", &all), []);
         assert_eq!(roster.separate_from("y", &[BrokerId(2)].into()), []);

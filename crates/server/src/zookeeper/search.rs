@@ -195,7 +195,8 @@ impl Search<'_> {
         node_id: BrokerId,
         may_form: bool,
     ) -> anyhow::Result<Step> {
-        let (address, mut roster) = (self.config.peer.advertised.clone(), listing.roster.clone());
+        let address = self.config.peer.advertised.clone();
+        let mut roster = listing.roster.clone();
         roster.reset(node_id, &address);
         let members = roster.members();
         let wait = if !members.is_empty() {

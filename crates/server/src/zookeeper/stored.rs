@@ -38,7 +38,8 @@ impl Stored {
                 return None;
             }
             stored.cluster_id = survey.meta_properties.as_ref().map(|it| it.cluster_id.clone()).or(stored.cluster_id);
-            let (member, owner) = (StoredMember::read(directory), survey.meta_properties.map(|found| found.node_id));
+            let member = StoredMember::read(directory);
+            let owner = survey.meta_properties.map(|found| found.node_id);
             let may_have_joined = survey.has_metadata_log && member.is_none_or(|member| member.has_cluster);
             stored.has_metadata |= may_have_joined;
             stored.is_empty &= !survey.has_partitions && !may_have_joined && owner.is_none();

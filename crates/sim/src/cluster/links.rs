@@ -78,8 +78,10 @@ impl Cluster {
         if self.held.is_empty() {
             return;
         }
-        let (link_states, random) = (&self.link_states, &mut self.random);
-        let (transmissions, now) = (&mut self.transmissions, self.sim.elapsed());
+        let link_states = &self.link_states;
+        let random = &mut self.random;
+        let transmissions = &mut self.transmissions;
+        let now = self.sim.elapsed();
         self.sim.links(|links| {
             for link in links {
                 let ends = link.pair();

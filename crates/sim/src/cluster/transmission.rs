@@ -58,7 +58,8 @@ mod tests {
     fn messages_queue_for_the_bandwidth_and_then_take_half_a_round_trip() {
         let speed = LinkSpeed { round_trip: Duration::from_millis(300), mbit_per_second: 2 };
         let message = Protocol::Tcp(Segment::Data(0, vec![0; 25_000 - HEADER_BYTES].into()));
-        let (mut link, mut arrivals_ms) = (Transmission::default(), vec![]);
+        let mut link = Transmission::default();
+        let mut arrivals_ms = vec![];
         for now_ms in 0..1_000 {
             for _ in arrivals_ms.len()..3 {
                 if link.has_arrived(&message, speed, Duration::from_millis(now_ms)) {

@@ -107,7 +107,8 @@ impl BalancingChecker {
     /// Describes the balancer's activity, unless it has been idle for several plans since the producers stopped.
     pub fn remaining_activity(&self, plan: &Plan, stopped_at: Duration, now: Duration) -> Option<String> {
         let idle_time = plan.balancer.as_ref()?.interval * 3 + IMAGE_DELAY;
-        let (balancer, busy_at) = (&self.image.balancer, self.busy_at);
+        let balancer = &self.image.balancer;
+        let busy_at = self.busy_at;
         let is_idle = busy_at.max(stopped_at) + idle_time <= now;
         (!is_idle).then(|| format!("the balancer was last busy at {busy_at:?}: {balancer:?}"))
     }
@@ -123,7 +124,8 @@ impl BalancingChecker {
     fn record_move(&mut self, id: TopicPartition, own: &OwnMove, history: &mut History, now: Duration) {
         let topic = self.image.topic_name(id.topic_id).unwrap_or_default().to_owned();
         let copies_to = Vec::from_iter(own.directories.iter().map(|(broker, _)| broker.value()));
-        let (index, reason) = (id.partition, own.reason);
+        let index = id.partition;
+        let reason = own.reason;
         let target = self.image.partition(id.topic_id, index).into_iter().flat_map(|it| it.target_replicas());
         let target = Vec::from_iter(target.map(BrokerId::value));
         history

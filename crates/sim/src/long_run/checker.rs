@@ -89,7 +89,8 @@ impl Checker<'_> {
             return None;
         }
         let found = final_read.records.get(&offset);
-        let (start, end) = (final_read.log_start_offset, final_read.end_offset);
+        let start = final_read.log_start_offset;
+        let end = final_read.end_offset;
         let write = &self.history.writes[number as usize];
         let may_be_gone = match kind {
             TopicKind::Kept => false,

@@ -65,7 +65,8 @@ impl Write {
     /// A batch of this one record.
     #[must_use]
     pub fn batch(&self, number: WriteId, mut builder: BatchBuilder) -> Bytes {
-        let (key, value) = (self.record_key.as_bytes(), self.value(number));
+        let key = self.record_key.as_bytes();
+        let value = self.value(number);
         let headers = self.headers(number);
         let headers: Vec<_> = headers.iter().map(|header| (&header.key[..], header.value.as_deref())).collect();
         builder.append(vltava_host::clock::now(), Some(key), value.as_deref(), &headers);
@@ -205,7 +206,8 @@ impl History {
         self.digest.add(&format!("{number} {outcome:?}"));
         let write = &mut self.writes[number as usize];
         write.outcome = outcome;
-        let (acks, began) = (write.acks, write.began);
+        let acks = write.acks;
+        let began = write.began;
         let Outcome::Acknowledged { offset, .. } = outcome else { return };
         self.operation("Produce", began, true);
         if let Some(offset) = offset

@@ -314,7 +314,8 @@ impl InvariantChecker {
         plan: &Plan,
         found: &mut Violations,
     ) {
-        let (id, name) = (partition.id(), partition.name());
+        let id = partition.id();
+        let name = partition.name();
         let Some(image) = self.newest.partition(id.topic_id, id.partition) else { return };
         if !may_be_elected(image, broker) {
             self.possibly_incomplete.remove(&(broker, id));
@@ -346,7 +347,8 @@ impl InvariantChecker {
         plan: &Plan,
         found: &mut Violations,
     ) {
-        let (id, name) = (partition.id(), partition.name());
+        let id = partition.id();
+        let name = partition.name();
         if seen.leads.is_some() {
             let leader = *self.leaders.entry((id, seen.leader_epoch)).or_insert(broker);
             if leader != broker {
@@ -446,7 +448,8 @@ impl InvariantChecker {
         now: Duration,
         found: &mut Violations,
     ) {
-        let (id, name) = (partition.id(), partition.name());
+        let id = partition.id();
+        let name = partition.name();
         if !self.is_electable(broker, id, seen) || !partition.is_online() {
             return;
         }
@@ -471,7 +474,8 @@ impl InvariantChecker {
         plan: &Plan,
         found: &mut Violations,
     ) {
-        let (id, name) = (partition.id(), partition.name());
+        let id = partition.id();
+        let name = partition.name();
         let committed_to = match self.is_electable(broker, id, seen) {
             true => self.committed_to.get(&id).copied().unwrap_or_default().min(seen.offsets.log_end_offset),
             false => Offset(0),

@@ -29,7 +29,8 @@ impl RetentionChecker {
     pub fn check(&mut self, cluster: &Cluster, now: Duration) -> Vec<String> {
         let mut violated = vec![];
         for (node, entries) in observer::retained() {
-            let (first, last) = (*entries.start(), *entries.end());
+            let first = *entries.start();
+            let last = *entries.end();
             let (_, highest) = self.starts.get_or_insert((first, first));
             *highest = first.max(*highest);
             let can_purge = cluster.is_up(node) && !cluster.machine(node).is_stalled();

@@ -155,8 +155,10 @@ mod tests {
 
     #[test]
     fn confirmed_ownerships_must_not_overlap() {
-        let (mut history, at) = (TransactionHistory::default(), Duration::from_secs);
-        let (first, second) = (history.assign(0, at(0)), history.assign(0, at(5)));
+        let mut history = TransactionHistory::default();
+        let at = Duration::from_secs;
+        let first = history.assign(0, at(0));
+        let second = history.assign(0, at(5));
         assert_eq!(history.confirm(second, at(9)), Ok(()));
         assert_eq!(history.confirm(first, at(5)), Ok(()));
         assert!(matches!(history.confirm(first, at(6)), Err(("two-owners", _))));

@@ -8,7 +8,8 @@ fn the_same_seed_gives_the_same_events() {
     alone(|| {
         for fault in [Fault::PowerLoss, Fault::Isolation(InFlight::Lost)] {
             let record = || Trace::record(|| Scenario::new(7, fault, Victim::PartitionLeader).run().history);
-            let ((first, first_trace), (second, second_trace)) = (record(), record());
+            let (first, first_trace) = record();
+            let (second, second_trace) = record();
             if first_trace.hash() != second_trace.hash() {
                 panic!("{fault:?}: {}", first_trace.first_difference(&second_trace).expect("hashes differ"));
             }

@@ -68,7 +68,8 @@ fn no_survivor_names_a_killed_leader_or_coordinator() {
         check(3, |operator, seed| async move {
             let victim = 1 + seed as i32;
             let survivor = victim % 3 + 1;
-            let (mut first, mut second) = (connect(survivor).await?, connect(survivor).await?);
+            let mut first = connect(survivor).await?;
+            let mut second = connect(survivor).await?;
             let mut group = "g".to_owned();
             while coordinator(&mut second, &group).await? != victim {
                 group.push('1');
@@ -109,7 +110,8 @@ fn a_failover_ends_the_wait_of_a_fetch_for_another_partition() {
     alone(|| {
         check(2, |operator, seed| async move {
             let leader = find_leader(BOOTSTRAP, "t").await?;
-            let (victim, mut client) = (leader % 3 + 1, Client::new(BOOTSTRAP, Options::default()));
+            let victim = leader % 3 + 1;
+            let mut client = Client::new(BOOTSTRAP, Options::default());
             let fault = async {
                 sleep(SECOND).await;
                 operator.act(move |it| if seed == 0 { it.kill(victim) } else { it.request_shutdown(victim) }).await;

@@ -15,7 +15,8 @@ fn the_same_seed_gives_the_same_long_run() {
         plan.steps.extend([5, 15, 25].map(|second| Step { at: Duration::from_secs(second), action: kill.clone() }));
         plan.steps.sort_by_key(|step| step.at);
         let record = || Trace::record(|| long_run::run(&plan).digest);
-        let ((first, first_trace), (second, second_trace)) = (record(), record());
+        let (first, first_trace) = record();
+        let (second, second_trace) = record();
         if first_trace.hash() != second_trace.hash() {
             panic!("{}", first_trace.first_difference(&second_trace).expect("hashes differ"));
         }

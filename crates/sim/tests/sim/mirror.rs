@@ -91,7 +91,8 @@ fn check<F: Future<Output = turmoil::Result> + 'static>(scenario: fn(u64, Rc<Fau
     let seeds = std::env::var("VLTAVA_MIRROR_SEEDS").map_or(1, |count| count.parse().expect("a number"));
     for seed in 0..seeds {
         println!("seed {seed}");
-        let (mut cluster, faults) = (two_clusters(seed), Rc::default());
+        let mut cluster = two_clusters(seed);
+        let faults = Rc::default();
         cluster.client("operator", scenario(seed, Rc::clone(&faults)));
         run(cluster, &faults, Generator::new(seed)).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     }
@@ -160,7 +161,8 @@ async fn migrate(seed: u64, faults: Rc<Faults>) -> turmoil::Result {
         put(SOURCE, "kept", "old producer", Some("")).await?;
     }
     faults.random.set([true; 2]);
-    let (mut random, end) = (Generator::new(seed), Instant::now() + 60 * SECOND);
+    let mut random = Generator::new(seed);
+    let end = Instant::now() + 60 * SECOND;
     while write(SOURCE, &mut random, end).await.is_err() {}
     let offsets = BTreeMap::from([(("kept".to_owned(), 0), 3)]);
     while admin(SOURCE).await.commit_offsets("group", &offsets).await.is_err() {}
@@ -202,7 +204,8 @@ async fn reuse_producer_ids(_: u64, faults: Rc<Faults>) -> turmoil::Result {
 
 /// The whole source loses power under load. It returns after the promotion, for the comparison.
 async fn lose_the_source(seed: u64, faults: Rc<Faults>) -> turmoil::Result {
-    let (mut mirror, mut random) = (start_with_topics().await?, Generator::new(seed));
+    let mut mirror = start_with_topics().await?;
+    let mut random = Generator::new(seed);
     write(SOURCE, &mut random, Instant::now() + 5 * SECOND).await?;
     faults.random.set([false, true]);
     let loss = Instant::now() + Duration::from_millis(5000 + random.below(20_000));
@@ -216,7 +219,8 @@ async fn lose_the_source(seed: u64, faults: Rc<Faults>) -> turmoil::Result {
     let copied = read(TARGET, "kept", "read_uncommitted").await?;
     let last = |partition| copied.range((partition, Offset(0))..(partition + 1, Offset(0))).last().unwrap().0.1;
     for isolation in ["read_uncommitted", "read_committed"] {
-        let (ours, mut theirs) = (read(TARGET, "kept", isolation).await?, read(SOURCE, "kept", isolation).await?);
+        let ours = read(TARGET, "kept", isolation).await?;
+        let mut theirs = read(SOURCE, "kept", isolation).await?;
         assert!(ours.iter().all(|(at, record)| theirs.get(at) == Some(record)), "{isolation} sees other records");
         theirs.retain(|at, _| !ours.contains_key(at));
         for (partition, offset) in theirs.into_keys() {
@@ -339,7 +343,8 @@ async fn promote(mirror: &mut MirrorAdmin, is_forced: bool, faults: &Faults) -> 
 }
 
 async fn try_promote(mirror: &mut MirrorAdmin, is_forced: bool) -> Result<Vec<PartitionStatus>, Failure> {
-    let (quiet_period, max_stall) = (SECOND, 30 * SECOND);
+    let quiet_period = SECOND;
+    let max_stall = 30 * SECOND;
     let options = promotion::Options { topics: None, is_forced, quiet_period, max_stall, leaves_behind: [].into() };
     match promotion::prepare(mirror, options, &mut |_| ()).await? {
         Some(plan) => {
@@ -355,7 +360,9 @@ async fn try_promote(mirror: &mut MirrorAdmin, is_forced: bool) -> Result<Vec<Pa
 /// Writes one record to partition 0 with a new idempotent producer.
 async fn put(bootstrap: &str, topic: &str, key: &'static str, value: Option<&'static str>) -> turmoil::Result<Offset> {
     let producer = Producer::from_settings(&mut settings(bootstrap))?;
-    let (topic, key, value) = (topic.to_owned(), Some(key.into()), value.map(Bytes::from));
+    let topic = topic.to_owned();
+    let key = Some(key.into());
+    let value = value.map(Bytes::from);
     let record = ProducerRecord { topic, partition: Some(0), key, value, ..ProducerRecord::default() };
     Ok(producer.send(record).await?.await?.offset.expect("acks=all returns the offset"))
 }
@@ -366,7 +373,8 @@ async fn write(bootstrap: &str, random: &mut Generator, end: Instant) -> Result<
     let mut producer = TransactionalProducer::init(config, TransactionConfig::new("writer")).await?;
     while Instant::now() < end {
         for (topic, _) in TOPICS.repeat(3) {
-            let (topic, key) = (topic.to_owned(), Some(random.below(20).to_string().into()));
+            let topic = topic.to_owned();
+            let key = Some(random.below(20).to_string().into());
             let value = (random.below(5) > 0).then(|| random.u64().to_string().into());
             producer.send(ProducerRecord { topic, key, value, ..ProducerRecord::default() }).await?;
         }

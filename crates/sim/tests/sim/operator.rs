@@ -28,7 +28,8 @@ pub fn run<F: Future<Output = turmoil::Result> + 'static>(
     options: &ClusterOptions,
     scenario: impl FnOnce(Rc<Operator>) -> F,
 ) {
-    let (mut cluster, operator) = (Cluster::new(options), Rc::<Operator>::default());
+    let mut cluster = Cluster::new(options);
+    let operator = Rc::<Operator>::default();
     cluster.client("client", scenario(Rc::clone(&operator)));
     while !cluster.step().unwrap_or_else(|error| panic!("seed {}: {error}", options.seed)) {
         operator.0.take().into_iter().for_each(|action| action(&mut cluster));

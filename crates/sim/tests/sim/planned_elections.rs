@@ -40,8 +40,10 @@ fn plan(seed: u64) -> Plan {
 
     let mut steps = vec![];
     for round in 0..6 {
-        let (at, broker) = (SECOND * (3 + 3 * round), 1 + random.below(4) as i32);
-        let (topic, partition) = (0, random.below(4) as i32);
+        let at = SECOND * (3 + 3 * round);
+        let broker = 1 + random.below(4) as i32;
+        let topic = 0;
+        let partition = random.below(4) as i32;
         let action = match CHANGES[seed as usize % CHANGES.len()] {
             Change::RollingRestart => Action::Fault(Fault::RollingRestart, Target::Named, SECOND),
             Change::PreferredElection => Action::Admin(AdminOp::TransferLeadership { topic, partition }),

@@ -130,7 +130,9 @@ fn check_with_balancer<F: Future<Output = turmoil::Result> + 'static>(
     let (first, end) = seeds.split_once("..").expect("a range");
     for seed in first.parse().expect("a number")..end.parse().expect("a number") {
         println!("seed {seed}");
-        let (mut cluster, world, mut random) = (cluster(seed, mode), Rc::default(), Generator::new(seed));
+        let mut cluster = cluster(seed, mode);
+        let world = Rc::default();
+        let mut random = Generator::new(seed);
         cluster.client("clients", scenario(Generator::new(random.u64()), Rc::clone(&world)));
         faults::run(cluster, &world, random).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     }

@@ -70,7 +70,9 @@ fn no_task_is_active_twice_and_all_are_assigned_after_healing() {
         let (first, end) = seeds.split_once("..").expect("a range");
         for seed in first.parse().expect("a number")..end.parse().expect("a number") {
             println!("seed {seed}");
-            let (mut cluster, world, mut random) = (cluster(seed), Rc::<World>::default(), Generator::new(seed));
+            let mut cluster = cluster(seed);
+            let world = Rc::<World>::default();
+            let mut random = Generator::new(seed);
             cluster.client("clients", scenario(Generator::new(random.u64()), Rc::clone(&world)));
             let mut nemesis = Nemesis::new(random);
             while !cluster.step().unwrap_or_else(|error| panic!("seed {seed}: {error}")) {

@@ -16,7 +16,9 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(3);
 fn run(seed: u64, fault: Fault, victim: Victim) -> Outcome {
     show_events();
     let outcome = Scenario::new(seed, fault, victim).run();
-    let (pause, recovery, led_both) = (outcome.history.longest_pause(), outcome.recovery, outcome.led_both);
+    let pause = outcome.history.longest_pause();
+    let recovery = outcome.recovery;
+    let led_both = outcome.led_both;
     println!("{fault:?} of {victim:?}, seed {seed}: pause {pause:?}, recovery {recovery:?}, led both: {led_both}");
     outcome
 }
@@ -64,7 +66,8 @@ fn nothing_acknowledged_is_lost_when_a_leader_is_isolated_from_brokers_and_clien
 fn a_paused_broker_answers_only_after_it_resumes() {
     alone(|| {
         let mut cluster = Cluster::new(&ClusterOptions { tick: Duration::from_millis(10), ..ClusterOptions::new(1) });
-        let (address, machine) = (cluster.addresses().remove(0), cluster.machine(1).clone());
+        let address = cluster.addresses().remove(0);
+        let machine = cluster.machine(1).clone();
         cluster.client("client", async move {
             tokio::time::sleep(Duration::from_secs(5)).await;
             let mut connection = Connection::connect(&address, Options::default()).await?;
@@ -110,7 +113,9 @@ fn check_seed(seed: u64) {
     show_events();
     let scenario = Scenario::from_seed(seed);
     let outcome = scenario.run();
-    let (pause, recovery, led_both) = (outcome.history.longest_pause(), outcome.recovery, outcome.led_both);
+    let pause = outcome.history.longest_pause();
+    let recovery = outcome.recovery;
+    let led_both = outcome.led_both;
     println!("{scenario:?}: pause {pause:?}, recovery {recovery:?}, led both: {led_both}");
     assert!(pause < LONGEST_PAUSE, "seed {seed}: {pause:?}");
 }

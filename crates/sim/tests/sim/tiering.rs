@@ -139,7 +139,8 @@ fn run(seed: u64, world: &Rc<World>, scenario: impl AsyncFnOnce(&World) + 'stati
         Box::pin(scenario(&shared)).await;
         Ok(())
     });
-    let (mut nemesis, mut invariants) = (Nemesis::default(), Invariants::new(grace(seed)));
+    let mut nemesis = Nemesis::default();
+    let mut invariants = Invariants::new(grace(seed));
     while !cluster.step().unwrap() {
         invariants.check(&cluster, world);
         nemesis.tick(&mut cluster, world);

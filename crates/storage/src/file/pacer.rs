@@ -120,7 +120,8 @@ mod tests {
 
     #[test]
     fn a_removal_in_steps_spares_readers_and_hard_links() {
-        let (directory, pacer) = (tempfile::tempdir().unwrap(), Pacer::default());
+        let directory = tempfile::tempdir().unwrap();
+        let pacer = Pacer::default();
         let [alone, read, linked, link] = ["alone", "read", "linked", "link"].map(|name| directory.path().join(name));
         let size = 2 * REMOVAL_STEP_BYTES + 1;
         for path in [&alone, &read, &linked] {

@@ -158,7 +158,8 @@ impl Tail {
         let chunks = self.unwritten.range(first..).take_while(|chunk| chunk.position < end);
         let pieces = chunks.map(|chunk| (chunk.position, &chunk.bytes[..]));
         for (start, bytes) in pieces.chain([(self.entries_position, &self.entries[..])]) {
-            let (from, to) = (start.max(position), end.min(start + bytes.len() as u64));
+            let from = start.max(position);
+            let to = end.min(start + bytes.len() as u64);
             let relative_to = |origin: u64| (from - origin) as usize..(to - origin) as usize;
             if from < to {
                 buffer[relative_to(position)].copy_from_slice(&bytes[relative_to(start)]);

@@ -88,7 +88,8 @@ impl Journal {
 
     /// Frees the file's unused space. If its entries take too much, seals it, so that a later call can free the rest.
     fn shrink_if_oversized(&self, index: usize) -> Result<(), StorageError> {
-        let (file, space) = (&self.files[index], self.space());
+        let file = &self.files[index];
+        let space = self.space();
         if !file.is_oversized(space) {
             return Ok(());
         }
@@ -117,7 +118,8 @@ impl Journal {
         if self.is_closed.load(Ordering::Acquire) || !self.is_enabled() {
             return Ok(());
         }
-        let (space, volume) = (self.space(), self.volume.get());
+        let space = self.space();
+        let volume = self.volume.get();
         self.write_behind.budget.create_reserve(self.usable_bytes(&self.log_dir));
         let recycled = self.files[index].recycle(&self.log_dir, volume, index, space);
         if let (Some(volume), Err(StorageError::Full { path })) = (volume, &recycled)

@@ -62,7 +62,8 @@ impl JournalContents {
         for_each_part(&self.files, |log, entries| {
             let directory = self.log_dir.join(log);
             for run in runs(entries).filter(|_| only.is_none_or(|only| only == log)) {
-                let (segment, end) = (run[0].segment_base_offset, run[run.len() - 1].end());
+                let segment = run[0].segment_base_offset;
+                let end = run[run.len() - 1].end();
                 let restored = logs.get(log).map(|(_, restored)| restored).filter(|restored| restored.0 == segment);
                 let length = restored.map_or(0, |restored| restored.1);
                 if is_log_of(&directory, run[0].topic_id)?

@@ -42,7 +42,8 @@ mod tests {
 
     /// The seconds of the reports in three minutes.
     fn reports(commit_interval_ms: usize, is_full: fn(u64) -> bool) -> Vec<u64> {
-        let (mut fallbacks, start) = (Fallbacks::default(), Instant::now());
+        let mut fallbacks = Fallbacks::default();
+        let start = Instant::now();
         let is_reported = |ms: &u64| fallbacks.on_commit(is_full(*ms), start + Duration::from_millis(*ms));
         (0..180_000).step_by(commit_interval_ms).filter(is_reported).map(|ms| ms / 1_000).collect()
     }

@@ -86,7 +86,8 @@ pub(super) fn header(salt: u64) -> Vec<u8> {
 }
 
 pub(super) fn put_append(buffer: &mut Vec<u8>, salt: u64, append: &JournalAppend) {
-    let (first, last) = (&append.chunks[0], &append.chunks[append.chunks.len() - 1]);
+    let first = &append.chunks[0];
+    let last = &append.chunks[append.chunks.len() - 1];
     put_entry(buffer, salt, APPEND, &append.log, |body| {
         put_location(
             body,

@@ -64,7 +64,8 @@ pub(super) fn for_each_window(
 
 /// The log and the batches of each live append in a file, and whether a part of it was unreadable.
 pub(crate) fn read_appends(path: &Path) -> Result<(Vec<(String, Bytes)>, bool), StorageError> {
-    let (file, mut appends) = ([Summary::salvage(path)?], Vec::new());
+    let file = [Summary::salvage(path)?];
+    let mut appends = Vec::new();
     for_each_part(&file, |log, entries| {
         appends.extend(entries.iter().map(|entry| (log.to_owned(), entry.bytes.clone())));
         Ok(())

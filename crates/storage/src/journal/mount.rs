@@ -69,7 +69,8 @@ pub(super) fn warn_if_shared(log_dir: &Path, journal_dir: &Path) {
 /// Durable on return.
 pub(super) fn record(log_dir: &Path, journal_dir: &Path) -> Result<(), StorageError> {
     let Some(mount_point) = fs::mount_point(journal_dir) else { return Ok(()) };
-    let (path, text) = (log_dir.join(FILE_NAME), format!("{}\n{}", journal_dir.display(), mount_point.display()));
+    let path = log_dir.join(FILE_NAME);
+    let text = format!("{}\n{}", journal_dir.display(), mount_point.display());
     if checked_file::read(&path).as_ref() == Some(&text) {
         return Ok(());
     }

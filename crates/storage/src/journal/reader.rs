@@ -157,7 +157,8 @@ struct Reader {
 impl Reader {
     fn open(path: &Path) -> io::Result<Self> {
         let file = fs::OpenOptions::new().read(true).open(path)?;
-        let (size, position) = (file.metadata()?.len(), FIRST_ENTRY_POSITION as u64);
+        let size = file.metadata()?.len();
+        let position = FIRST_ENTRY_POSITION as u64;
         Ok(Self { file, size, buffer: Vec::new(), buffer_position: 0, position, has_skipped: false })
     }
 
@@ -189,7 +190,8 @@ impl Reader {
     /// Fewer than `length` at the end of the file.
     fn bytes(&mut self, position: u64, length: usize) -> io::Result<&[u8]> {
         let within_file = |length: usize| self.size.saturating_sub(position).min(length as u64) as usize;
-        let (length, buffer_end) = (within_file(length), self.buffer_position + self.buffer.len() as u64);
+        let length = within_file(length);
+        let buffer_end = self.buffer_position + self.buffer.len() as u64;
         if position < self.buffer_position || buffer_end < position + length as u64 {
             self.buffer.resize(within_file(length.max(BUFFER_BYTES)), 0);
             self.buffer_position = position;

@@ -87,7 +87,8 @@ impl Journal {
         }
         for (index, moved) in moved.iter().enumerate().filter(|(_, moved)| !moved.is_empty()) {
             on_found(index);
-            let (segments, mut restored) = (Segments::new(others[index]), moved.clone());
+            let segments = Segments::new(others[index]);
+            let mut restored = moved.clone();
             for_each_part(&files, |log, entries| {
                 if moved.contains(log) && !segments.write(log, entries)?.is_empty() {
                     restored.remove(log);
@@ -109,7 +110,8 @@ impl Journal {
         log_starts: &OffsetCheckpoint,
     ) -> Result<bool, StorageError> {
         let replayed_elsewhere = std::mem::take(&mut *self.replayed_elsewhere.lock());
-        let (segments, mut unreplayed) = (Segments::new(&self.log_dir), Unreplayed::new(&self.log_dir));
+        let segments = Segments::new(&self.log_dir);
+        let mut unreplayed = Unreplayed::new(&self.log_dir);
         // The number of each log's entries that are set aside. `None` for a deleted log.
         let mut misfits: BTreeMap<String, Option<usize>> = BTreeMap::new();
         let mut set_aside = |log: &str, mut left: Vec<&Entry>| {

@@ -34,7 +34,8 @@ impl Target {
     /// Opens the segment for runs from `first` on. `None` if it does not exist.
     pub fn open(directory: &Path, first: &Entry) -> Result<Option<Self>, StorageError> {
         let path_of = |suffix| file_path(directory, first.segment_base_offset, suffix);
-        let (path, index) = (path_of(LOG_SUFFIX), path_of(OFFSET_INDEX_SUFFIX));
+        let path = path_of(LOG_SUFFIX);
+        let index = path_of(OFFSET_INDEX_SUFFIX);
         let length = match fs::metadata(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             found => found.at(&path)?.len(),

@@ -41,7 +41,8 @@ pub(super) struct Volume {
 impl Volume {
     /// Creates this run's directory, durably.
     pub fn open(root: &Path, log_dir: &Path, owner: DirectoryId) -> Result<Self, StorageError> {
-        let (absolute, owner) = (std::path::absolute(root).at(root)?, format!("{owner}{}", place_of(log_dir)?));
+        let absolute = std::path::absolute(root).at(root)?;
+        let owner = format!("{owner}{}", place_of(log_dir)?);
         let directory = absolute.join(format!("{owner}.{:032x}{SUFFIX}", u128::from_be_bytes(random::bytes())));
         fs::create_dir_all_durably(&directory).at_or_full(&directory)?;
         let _lock = Lock::take(&directory)?;
@@ -69,7 +70,8 @@ impl Volume {
 /// Removes the directories of this log directory's other runs under `root`. Call it after the replay.
 pub(super) fn remove_leftovers(root: &Path, log_dir: &Path, owner: DirectoryId, current: Option<&Volume>) {
     let Ok(place) = place_of(log_dir) else { return };
-    let (id, current) = (owner.to_string(), current.map(|volume| name_of(&volume.directory)));
+    let id = owner.to_string();
+    let current = current.map(|volume| name_of(&volume.directory));
     for directory in run_directories(root).filter(|path| Some(name_of(path)) != current) {
         match strip_unique_suffix(name_of(&directory), SUFFIX).and_then(|name| name.strip_prefix(&id)) {
             Some(found) if found == place => match remove_leftover(&directory, log_dir) {

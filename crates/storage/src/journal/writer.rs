@@ -95,7 +95,8 @@ impl Writer {
     pub fn append(&mut self, appends: &[impl AsRef<JournalAppend>]) -> Result<(), StorageError> {
         let appends = appends.iter().map(AsRef::as_ref);
         let length = appends.clone().map(format::append_bytes).sum::<u64>() as usize;
-        let (mut blocks, repeated) = (std::mem::take(&mut self.spare), self.last_block.len());
+        let mut blocks = std::mem::take(&mut self.spare);
+        let repeated = self.last_block.len();
         let position = self.position - repeated as u64;
         blocks.fill(repeated + length, |buffer| {
             buffer.extend_from_slice(&self.last_block);

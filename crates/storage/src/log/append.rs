@@ -81,7 +81,8 @@ impl Log {
 
     fn append(&mut self, input: Input<'_>) -> Result<Appended, StorageError> {
         let headers = self.check_append(input.bytes, input.origin)?;
-        let (first, last) = (&headers[0].0, &headers[headers.len() - 1].0);
+        let first = &headers[0].0;
+        let last = &headers[headers.len() - 1].0;
         let appended = Appended {
             base_offset: first.base_offset,
             last_offset: last.last_offset(),
@@ -148,7 +149,8 @@ impl Log {
             return Ok(());
         };
         let active = Arc::clone(self.active_segment());
-        let (bytes, segment_position) = (input.bytes, active.size());
+        let bytes = input.bytes;
+        let segment_position = active.size();
         let run = &bytes[*start..last_position + last.size()];
         let mode = self.journal_tail.write_mode(run.len());
         active.time_index.prepare_append()?;

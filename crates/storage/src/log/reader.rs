@@ -353,7 +353,8 @@ impl LogReader {
             if self.largest_timestamp(index).is_none_or(|largest| largest.timestamp < target) {
                 continue;
             }
-            let (segment, size) = (&self.segments[index], self.size_of(index));
+            let segment = &self.segments[index];
+            let size = self.size_of(index);
             let mut scan = segment.scan(segment.position_since(target, size)?, size, Scan::LONG);
             while let Some(batch) = scan.next()? {
                 if batch.header.base_offset >= end_offset {

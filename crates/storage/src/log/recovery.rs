@@ -179,7 +179,8 @@ impl Log {
         let log_start_offset = options.log_start_offset.max(recovery.segments[0].base_offset);
         recovery.restore_first_epochs(log_start_offset)?;
         let Recovery { mut epochs, mut report, segments, first_scanned, has_removed, verified, .. } = recovery;
-        let (log_end_offset, bytes_since_index_entry) = (recovery.end_offset, recovery.bytes_since_index_entry);
+        let log_end_offset = recovery.end_offset;
+        let bytes_since_index_entry = recovery.bytes_since_index_entry;
         let known_offset = options.high_watermark.max(options.recovery_point);
         report.lost_below = (log_end_offset < known_offset).then_some(known_offset);
         if report.lost_below.is_some() && options.log_start_offset < segments[0].base_offset {

@@ -128,7 +128,8 @@ impl LogReader {
         self.check_range(offset)?;
         let read = || {
             let Some(readable) = self.find_readable(offset, limits)? else { return Ok((Bytes::new(), None)) };
-            let (segment, records) = (self.segment(readable.index), self.read_found(&readable)?);
+            let segment = self.segment(readable.index);
+            let records = self.read_found(&readable)?;
             let range = readable.first.position..readable.first.position + records.len() as u64;
             let is_written = segment.file().tail().unwritten().is_none_or(|unwritten| range.end <= unwritten.start);
             let is_sendable = is_written && segment.checked().is_sendable(&range);
@@ -174,7 +175,8 @@ impl LogReader {
                 return Ok(WarmRead::Cold);
             }
             if written_length >= min_region_bytes {
-                let (size, segment_end) = (self.size_of(index), self.end_of(index));
+                let size = self.size_of(index);
+                let segment_end = self.end_of(index);
                 let end = end_of_batches(segment, &first, written_length, size, segment_end, end_offset)?;
                 if let Some((end, next_offset)) = end
                     && segment.checked().is_sendable(&(first.position..end))

@@ -88,7 +88,8 @@ impl Log {
             .filter(|file| file.is_shared())
             .try_for_each(|file| file.unshared(u64::MAX).map(drop))?;
         let directory = self.begin_truncation(index, new_end, new_end)?;
-        let (kept, offsets) = (&self.segments[..=index], self.log_start_offset.min(new_end)..new_end);
+        let kept = &self.segments[..=index];
+        let offsets = self.log_start_offset.min(new_end)..new_end;
         let loaded =
             load_producers(&self.directory, &mut self.snapshots, kept, position, offsets, &VerifiedBatches::default())?;
         let mut epochs = self.epochs().clone();

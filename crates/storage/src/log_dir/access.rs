@@ -63,7 +63,8 @@ impl AccessDenied {
 impl fmt::Display for AccessDenied {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { owner, user, writer, .. } = self;
-        let (path, directory) = (self.path.display(), self.directory.display());
+        let path = self.path.display();
+        let directory = self.directory.display();
         let is_above = !self.path.starts_with(&self.directory);
         if owner.uid == user.uid {
             let change = if is_above { format!("u+x {path}") } else { format!("-R u+rwX {directory}") };

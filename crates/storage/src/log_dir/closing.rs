@@ -76,7 +76,8 @@ impl Closing<'_> {
         inputs: Vec<Option<I>>,
         step: impl Fn(&mut Log, I, &mut Vec<PathBuf>) -> Result<O, StorageError>,
     ) -> Result<Vec<Option<O>>, StorageError> {
-        let (mut outputs, mut unsynced) = (Vec::new(), Vec::new());
+        let mut outputs = Vec::new();
+        let mut unsynced = Vec::new();
         for ((log, outcome), input) in self.logs.iter_mut().zip(inputs) {
             outputs.push(input.map(|input| step(log, input, &mut unsynced)).transpose().unwrap_or_else(|error| {
                 *outcome = ignore_if_full(Err(error));

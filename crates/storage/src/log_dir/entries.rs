@@ -69,7 +69,8 @@ impl Entry {
         let mut entry = Self::Empty;
         for file in fs::read_dir(directory).at(directory)? {
             let file = file.at(directory)?;
-            let (path, metadata) = (file.path(), file.metadata().at(directory)?);
+            let path = file.path();
+            let metadata = file.metadata().at(directory)?;
             if metadata.is_dir() || !file.file_name().to_str().is_some_and(is_log_file) {
                 entry = Self::Foreign;
             } else if metadata.len() > 0 && path.extension().is_some_and(|extension| extension == LOG_SUFFIX) {

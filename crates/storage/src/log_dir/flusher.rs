@@ -369,7 +369,8 @@ async fn write_behind(shared: Arc<Shared>) {
 async fn sync_logs(shared: Arc<Shared>, lane: Arc<Lane>) {
     while !shared.has_failed() {
         let (request, began) = lane.next().await;
-        let (shared, lane) = (Arc::clone(&shared), Arc::clone(&lane));
+        let shared = Arc::clone(&shared);
+        let lane = Arc::clone(&lane);
         task::blocking(move || {
             let synced = shared.sync(&request, began);
             lane.queue.lock().finish(&request.log, matches!(synced, Ok(true)));

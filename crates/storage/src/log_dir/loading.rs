@@ -42,7 +42,8 @@ impl LoadedLog {
     /// How far the log can be trusted.
     #[must_use]
     pub fn verdict(&self) -> Verdict {
-        let (mut facts, recovery) = (LogFacts::default(), &self.recovery);
+        let mut facts = LogFacts::default();
+        let recovery = &self.recovery;
         facts.has_lost_end = recovery.lost_below.is_some();
         (facts.has_hole, facts.is_hole_known) = (recovery.hole_from.is_some(), recovery.is_hole_known);
         facts.has_lost_start = self.log.missing_from().is_some();
@@ -111,7 +112,9 @@ impl LogDir {
         let config = Arc::new(config);
         let workers: Vec<_> = (0..threads.max(1))
             .map(|_| {
-                let (log_dir, found, config) = (Arc::clone(self), Arc::clone(&found), Arc::clone(&config));
+                let log_dir = Arc::clone(self);
+                let found = Arc::clone(&found);
+                let config = Arc::clone(&config);
                 task::spawn(task::blocking(move || {
                     let mut loaded = Vec::new();
                     let mut failures = Vec::new();

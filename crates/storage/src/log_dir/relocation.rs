@@ -131,7 +131,8 @@ impl LogDir {
         high_watermark: Offset,
     ) -> Result<Log, StorageError> {
         assert_eq!(future.log_end_offset(), source.log_end_offset(), "the future log has caught up");
-        let (from, to) = (future.log.directory.clone(), self.path().join(partition.to_string()));
+        let from = future.log.directory.clone();
+        let to = self.path().join(partition.to_string());
         let options = LogOptions {
             log_start_offset: source.log_start_offset(),
             recovery_point: source.log_end_offset(),

@@ -109,7 +109,8 @@ impl KafkaDirectory {
         let mut kept = None;
         if self.stage == Some(Stage::Reverting) {
             self.unlink()?;
-            let (own, place) = (self.own_entries()?, self.place_for_reverted());
+            let own = self.own_entries()?;
+            let place = self.place_for_reverted();
             let data = self.originals().join(&place);
             if !own.is_empty() {
                 fs::create_dir_all_durably(&data).at_or_full(&data)?;
@@ -137,7 +138,8 @@ impl KafkaDirectory {
         if self.stage != Some(Stage::Finalizing) {
             return Ok(None);
         }
-        let (originals, kept) = (self.originals(), self.path.join(STRAYS));
+        let originals = self.originals();
+        let kept = self.path.join(STRAYS);
         let mut strays = list(&originals)?;
         strays.retain(|path| is_set_aside(name_of(path)));
         if !strays.is_empty() {
@@ -198,7 +200,9 @@ impl KafkaDirectory {
 
     /// Vltava's entries, once Kafka's are in the subdirectory.
     fn own_entries(&self) -> Result<Vec<PathBuf>, StorageError> {
-        let (mut own, like_kafkas, originals) = (list(&self.path)?, self.entries(&self.path)?, self.originals());
+        let mut own = list(&self.path)?;
+        let like_kafkas = self.entries(&self.path)?;
+        let originals = self.originals();
         own.retain(|path| {
             *path != originals && (name_of(path).starts_with("vltava-") || like_kafkas.contains_key(name_of(path)))
         });

@@ -83,7 +83,8 @@ impl Salvage {
             salvage => salvage?.files,
         };
         for path in files.into_iter().rev().filter(|path| !is_journal(path)) {
-            let (mut segment, mut last) = (SegmentFile::open(path)?, None);
+            let mut segment = SegmentFile::open(path)?;
+            let mut last = None;
             while let Some((header, _)) = segment.next_batch()? {
                 last = Some(header);
             }
@@ -145,7 +146,8 @@ impl Salvage {
         found.sort_by(|one, other| (&one.log, one.header.base_offset).cmp(&(&other.log, other.header.base_offset)));
         found.dedup_by(|one, other| one.log == other.log && one.bytes == other.bytes);
         for next in 1..found.len() {
-            let (one, other) = (&found[next - 1], &found[next]);
+            let one = &found[next - 1];
+            let other = &found[next];
             found[next].follows_loss = one.log != other.log || one.header.next_offset() != other.header.base_offset;
         }
         self.journaled = found.into();

@@ -335,7 +335,8 @@ impl<const WIDTH: usize> IndexFile<WIDTH> {
         let mut high = self.len();
         // Most lookups are near the end of the log, so try the last entry first.
         let mut probe = high.saturating_sub(1);
-        let (mut page, mut page_start) = ([0; PAGE_BYTES], None);
+        let mut page = [0; PAGE_BYTES];
+        let mut page_start = None;
         while low < high {
             let bytes = match page_start {
                 Some(start) => page.as_chunks().0[(probe - start) as usize],

@@ -103,7 +103,8 @@ impl TransactionIndexFiles {
 
     /// Lists the indexes of an imported log with their checksums, so that recovery trusts them. It does not sync.
     pub fn adopt(directory: &Path, base_offsets: &BTreeSet<Offset>) -> Result<(), StorageError> {
-        let (files, path) = (Self::read(directory, base_offsets)?.0, directory.join(CHECKSUMS_FILE));
+        let files = Self::read(directory, base_offsets)?.0;
+        let path = directory.join(CHECKSUMS_FILE);
         if files.is_inconsistent { fs::write(&path, listing(&files.checksums)).at_or_full(&path) } else { Ok(()) }
     }
 
@@ -130,7 +131,8 @@ impl TransactionIndexFiles {
         entries: &Entries,
         stager: Stager,
     ) -> Result<Option<StagedIndexes>, StorageError> {
-        let (mut changed, mut checksums) = (BTreeMap::new(), BTreeMap::new());
+        let mut changed = BTreeMap::new();
+        let mut checksums = BTreeMap::new();
         for (base_offset, entries) in entries.iter().filter(|(_, entries)| !entries.is_empty()) {
             let bytes = encode(entries);
             let checksum = crc32c::crc32c(&bytes);

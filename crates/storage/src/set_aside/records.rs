@@ -35,7 +35,8 @@ pub(crate) fn set_aside_segments(
 
 /// Keeps a copy of a file from outside the log directory. Durable on return.
 pub(crate) fn set_aside_copy(log_dir: &Path, path: &Path, reason: SetAsideReason) -> Result<(), StorageError> {
-    let (file, name) = (LazyFile::for_reading(path.to_owned())?, name_of(path));
+    let file = LazyFile::for_reading(path.to_owned())?;
+    let name = name_of(path);
     let fill = |item: &Path| copy_file(&file, 0, u64::MAX, &item.join(name));
     build(log_dir, name, u128::from_be_bytes(vltava_host::random::bytes()), reason, fill).map(drop)
 }

@@ -102,7 +102,8 @@ fn parse(contents: &[u8]) -> Option<EpochCache> {
     let mut entries = Vec::new();
     for line in lines {
         let (epoch, start_offset) = line.split_once(' ')?;
-        let (epoch, start_offset) = (LeaderEpoch(epoch.parse().ok()?), Offset(start_offset.parse().ok()?));
+        let epoch = LeaderEpoch(epoch.parse().ok()?);
+        let start_offset = Offset(start_offset.parse().ok()?);
         if epoch <= LeaderEpoch::NONE || start_offset < Offset(0) {
             return None;
         }

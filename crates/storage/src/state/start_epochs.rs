@@ -71,6 +71,7 @@ fn parse(line: &str) -> Option<(PartitionName, StartEpoch)> {
     let mut words = line.split(' ');
     let partition = words.next()?.parse().ok()?;
     let topic_id = TopicId(words.next()?.parse().ok()?);
-    let (offset, epoch) = (Offset(words.next()?.parse().ok()?), LeaderEpoch(words.next()?.parse().ok()?));
+    let offset = Offset(words.next()?.parse().ok()?);
+    let epoch = LeaderEpoch(words.next()?.parse().ok()?);
     Some((partition, StartEpoch { topic_id, offset, epoch }))
 }

@@ -590,7 +590,8 @@ fn corrupt_batch_fails_the_pass_and_is_not_rewritten() {
 fn a_truncation_lowers_the_cleaner_checkpoint() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (mut log, points) = create_checkpointed(directory.path(), config());
-    let (cleaned, partition) = (points.cleaner_checkpoint, points.partition);
+    let cleaned = points.cleaner_checkpoint;
+    let partition = points.partition;
     append(&mut log, "a=1");
     append(&mut log, "a=2");
     cleaned.update([(partition.clone(), Offset(2))]).expect("written");

@@ -15,8 +15,8 @@ const EPOCHS: &str = "orders-0/leader-epoch-checkpoint";
 
 /// Leaves offsets 12 to 60 in three epochs. Returns the contents that `file` had halfway.
 async fn write(root: &Path, file: &str, is_clean: bool) -> Vec<u8> {
-    let (log_dir, name) =
-        (Arc::new(LogDir::open(root).expect("opened")), PartitionName::new("orders", PartitionIndex(0)));
+    let log_dir = Arc::new(LogDir::open(root).expect("opened"));
+    let name = PartitionName::new("orders", PartitionIndex(0));
     log_dir.load(1, false, |_| Arc::default()).await.expect("loaded");
     let mut log = log_dir.create(&name, TopicId::from_random([1; 16]), Arc::new(config())).expect("created");
     let mut older = Vec::new();
@@ -115,7 +115,8 @@ async fn leader_epochs_that_contradict_the_batches_are_rebuilt() {
 #[test]
 fn an_older_time_index_does_not_expire_a_recent_record() {
     let root = tempfile::tempdir().expect("a temporary directory");
-    let (path, config) = (root.path().join("orders-0"), LogConfig { retention_ms: 1000, ..config() });
+    let path = root.path().join("orders-0");
+    let config = LogConfig { retention_ms: 1000, ..config() };
     let mut log = create(&path, config.clone());
     for offset in 0..12 {
         let mut builder = BatchBuilder::new().base_offset(Offset(offset));

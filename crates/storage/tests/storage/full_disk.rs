@@ -73,7 +73,8 @@ fn append_on_a_full_disk_is_rolled_back_whichever_file_fails() {
         let filler = disk.fill_but(pages * 4096);
         let mut refusals = 0;
         for _ in 0..400 {
-            let (end, producers) = (log.log_end_offset(), log.producers().clone());
+            let end = log.log_end_offset();
+            let producers = log.producers().clone();
             let batch = next_batch(&log);
             match log.append_as_leader(&batch) {
                 Ok(_) => stored.extend_from_slice(&batch),

@@ -208,7 +208,8 @@ fn a_log_is_read_up_to_damage_that_kafka_had_not_flushed() {
             false => bytes[2 * size - 1] ^= 1,
         });
         let contents = KafkaDirectory::new(root.path(), true).expect("readable").examine().expect("examined");
-        let (log, mut offsets) = (&contents.logs[0], vec![]);
+        let log = &contents.logs[0];
+        let mut offsets = vec![];
         let reached = log.read(Offset(0), |header, _| {
             offsets.push(header.base_offset.value());
             std::ops::ControlFlow::Continue(())
@@ -241,7 +242,8 @@ async fn a_lost_first_segment_does_not_pass_for_a_deletion() {
 
 #[tokio::test]
 async fn a_revert_keeps_the_later_records_and_shares_no_file_with_kafka() {
-    let (root, backup) = (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
+    let root = tempfile::tempdir().expect("a directory");
+    let backup = tempfile::tempdir().expect("a directory");
     write_kafka(root.path(), &[(0, &[0]), (4, &[4])], true);
     let originals = files(&root.path().join("orders-0"));
     let mut log = import(root.path(), true).await.log;

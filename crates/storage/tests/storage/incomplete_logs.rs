@@ -109,9 +109,11 @@ async fn logs_of_an_earlier_release_are_possibly_incomplete_but_not_reset() {
 /// be fetched again.
 #[tokio::test]
 async fn moved_log_inherits_its_mark() {
-    let (from, to) = (directory().await, directory().await);
+    let from = directory().await;
+    let to = directory().await;
     open(from.path(), false).await.remove_flushed_marker().expect("removed");
-    let (source, target) = (open(from.path(), false).await, open(to.path(), false).await);
+    let source = open(from.path(), false).await;
+    let target = open(to.path(), false).await;
     source.mark_reset(&names()[1]).expect("written");
     for name in names() {
         target.inherit_incomplete_mark(&source, &name).expect("written");
@@ -122,9 +124,11 @@ async fn moved_log_inherits_its_mark() {
 
 #[tokio::test]
 async fn moved_log_may_still_be_of_another_history() {
-    let (from, to) = (directory().await, directory().await);
+    let from = directory().await;
+    let to = directory().await;
     StoppedDirectory::lock(from.path()).expect("locked").mark_other_history().expect("written");
-    let (source, target) = (open(from.path(), false).await, open(to.path(), false).await);
+    let source = open(from.path(), false).await;
+    let target = open(to.path(), false).await;
     target.inherit_incomplete_mark(&source, &names()[0]).expect("written");
     assert_eq!(names().map(|name| target.may_be_of_other_history(&name)), [true, false]);
 }

@@ -293,12 +293,15 @@ async fn recovery_reads_journaled_batches_three_times_and_writes_in_large_pieces
         assert_eq!(commit(&log_dir, &mut log), Commit::Durable);
     }
     log_dir.journal().write_segments().expect("written");
-    let (journal_bytes, log_bytes) = (log_dir.journal().size_bytes(), log.size_bytes());
+    let journal_bytes = log_dir.journal().size_bytes();
+    let log_bytes = log.size_bytes();
     drop((log, log_dir));
 
-    let (read_before, writes_before) = (counter("rchar:"), counter("syscw:"));
+    let read_before = counter("rchar:");
+    let writes_before = counter("syscw:");
     assert_eq!(recover(root.path()).await.log.size_bytes(), log_bytes);
-    let (read, writes) = (counter("rchar:") - read_before, counter("syscw:") - writes_before);
+    let read = counter("rchar:") - read_before;
+    let writes = counter("syscw:") - writes_before;
     assert!(read < journal_bytes + log_bytes * 5 / 2, "read {read} bytes for {log_bytes}");
     assert!(writes < 100, "{writes} writes");
 }

@@ -80,7 +80,8 @@ impl Batch {
 fn keyed(base_offset: i64, count: i64, epoch: i32) -> Bytes {
     let mut builder = BatchBuilder::new().base_offset(Offset(base_offset)).leader_epoch(LeaderEpoch(epoch));
     for offset in base_offset..base_offset + count {
-        let (key, value) = (format!("key {}", offset * offset % 11), format!("value {offset}"));
+        let key = format!("key {}", offset * offset % 11);
+        let value = format!("value {offset}");
         builder.append(TimestampMs(1000 + offset), Some(key.as_bytes()), Some(value.as_bytes()), &[]);
     }
     builder.build()
@@ -165,7 +166,8 @@ impl Model {
 
 /// Runs a complete pass, and returns its end offset. `None` if nothing is dirty.
 fn compact(log: &mut Log) -> Option<i64> {
-    let (now, committed) = (TimestampMs(1 << 40), log.log_end_offset());
+    let now = TimestampMs(1 << 40);
+    let committed = log.log_end_offset();
     let range = cleanable_range(&log.cleaning_facts(committed, None).expect("readable"), None, now);
     if range.dirty_bytes == 0 {
         return None;

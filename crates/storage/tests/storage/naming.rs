@@ -35,7 +35,8 @@ fn write(log_dir: &LogDir, file: &str) {
 async fn logs_with_the_longest_names_are_moved_deleted_and_set_aside() {
     for (length, index) in [(213, 0), (214, 0), (249, 0), (249, 99_999), (244, i32::MAX)] {
         let name = PartitionName::new("a".repeat(length), PartitionIndex(index));
-        let ((_a, from), (_b, to)) = (open(), open());
+        let (_a, from) = open();
+        let (_b, to) = open();
         let source = create(&from, &name).expect("created");
         drop(to.create_future(&name, &source).expect("a move begins"));
         assert!(load(&to).await.is_empty());
@@ -59,7 +60,8 @@ fn shortened_names_of_similar_topics_differ() {
 
 #[test]
 fn a_name_that_is_too_long_or_taken_is_not_a_disk_failure() {
-    let ((_a, from), (_b, to)) = (open(), open());
+    let (_a, from) = open();
+    let (_b, to) = open();
     let too_long = PartitionName::new("a".repeat(249), PartitionIndex(100_000));
     assert!(!create(&to, &too_long).expect_err("256 bytes").is_io());
 

@@ -62,7 +62,8 @@ fn too_many_open_files_is_not_a_disk_failure() {
 
     // An idle log has no open files.
     (0..2).for_each(|_| log.close_unused_files());
-    let (end, batch) = (log.log_end_offset(), next_batch(&log));
+    let end = log.log_end_offset();
+    let batch = next_batch(&log);
     allow(Some(0));
     is_refused(log.append_as_leader(&batch).map(drop));
     is_refused(log.truncate_to(Offset(5)).map(drop));
@@ -140,7 +141,9 @@ fn running_out_of_descriptors_leaves_no_operation_half_done() {
 
     allow_more(15);
     let is_over = AtomicBool::new(false);
-    let (mut stored, mut refusals, mut failure) = (Vec::new(), 0, None);
+    let mut stored = Vec::new();
+    let mut refusals = 0;
+    let mut failure = None;
     std::thread::scope(|scope| {
         scope.spawn(|| {
             while !is_over.load(Ordering::Relaxed) {

@@ -461,7 +461,8 @@ fn short_time_index_of_a_flushed_segment_is_rebuilt_entirely() {
 fn a_truncation_below_the_start_lowers_the_checkpointed_start_first() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (mut log, points) = create_checkpointed(directory.path(), config());
-    let (starts, partition) = (points.log_start_offsets, points.partition);
+    let starts = points.log_start_offsets;
+    let partition = points.partition;
     for _ in 0..10 {
         append(&mut log, 3, 1);
     }
@@ -478,7 +479,8 @@ fn missing_segment_is_not_mistaken_for_a_compaction_gap() {
     let path = directory.path().join("orders-0");
     four_segments(&path, |_| 0);
     let (log, _) = open(&path, 0, false);
-    let (missing, end) = (log.segments()[1].base_offset, log.log_end_offset());
+    let missing = log.segments()[1].base_offset;
+    let end = log.log_end_offset();
     drop(log);
     assert_eq!(open(&path, end.value(), false).1.hole_from, None);
     fs::remove_file(path.join(format!("{:020}.log", missing.value()))).expect("removed");
@@ -617,7 +619,8 @@ fn corruption_below_the_log_start_offset_is_not_reported() {
         let path = directory.path().join(format!("orders-{start}"));
         four_segments(&path, |_| 0);
         corrupt_batch(&path, 0, 3);
-        let (log_start_offset, recovery_point) = (Offset(start), Offset(90));
+        let log_start_offset = Offset(start);
+        let recovery_point = Offset(90);
         let options = LogOptions { log_start_offset, recovery_point, ..LogOptions::default() };
         let (log, report) = Log::open(&path, Arc::new(config()), options).expect("opened");
         assert_eq!((report.hole_from, log.log_end_offset()), (hole_from, Offset(90)), "the log starts at {start}");
@@ -628,7 +631,8 @@ fn corruption_below_the_log_start_offset_is_not_reported() {
         let path = directory.path().join(format!("orders-{start}"));
         four_segments(&path, |_| 0);
         corrupt_header(&path.join("00000000000000000081.log"));
-        let (log_start_offset, recovery_point) = (Offset(start), Offset(90));
+        let log_start_offset = Offset(start);
+        let recovery_point = Offset(90);
         let options = LogOptions { log_start_offset, recovery_point, ..LogOptions::default() };
         let (log, report) = Log::open(&path, Arc::new(config()), options).expect("opened");
         assert_eq!((report.hole_from, log.log_end_offset()), (hole_from, Offset(90)), "the log starts at {start}");
@@ -691,7 +695,8 @@ fn log_that_lost_its_end_reports_a_missing_first_segment() {
     let path = directory.path().join("orders-0");
     four_segments(&path, |_| 0);
     let (log, _) = open(&path, 0, false);
-    let (segments, end) = (log.segments(), log.log_end_offset());
+    let segments = log.segments();
+    let end = log.log_end_offset();
     drop(log);
     let remove = |segment: &SegmentInfo| {
         fs::remove_file(path.join(format!("{:020}.log", segment.base_offset.value()))).expect("removed");

@@ -29,7 +29,8 @@ fn copy_all(future: &mut FutureLog, source: &Log) {
 #[tokio::test]
 async fn future_log_replaces_a_source_that_changed_during_the_move() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let (a, b) = (log_dir(&directory.path().join("a"), 1), log_dir(&directory.path().join("b"), 2));
+    let a = log_dir(&directory.path().join("a"), 1);
+    let b = log_dir(&directory.path().join("b"), 2);
     let mut source = a.create(&name(), TopicId::from_random([1; 16]), Arc::new(config())).expect("created");
     for _ in 0..30 {
         append(&mut source, 3, 0);
@@ -63,7 +64,8 @@ async fn future_log_replaces_a_source_that_changed_during_the_move() {
     // A crash before the source is deleted: the new log's `vltava-replaces` file decides.
     let (found_in_a, _) = a.load(1, false, |_| Arc::new(config())).await.expect("loaded");
     let (found_in_b, _) = b.load(1, false, |_| Arc::new(config())).await.expect("loaded");
-    let (old, new) = (&found_in_a[0], &found_in_b[0]);
+    let old = &found_in_a[0];
+    let new = &found_in_b[0];
     assert!(vltava_storage::is_newer(&new.as_duplicate(), &old.as_duplicate()));
     assert!(!vltava_storage::is_newer(&old.as_duplicate(), &new.as_duplicate()));
     assert_eq!(new.high_watermark, Offset(66));
@@ -79,7 +81,8 @@ fn moved_log_does_not_inherit_an_earlier_cleaner_offset() {
     fs::create_dir_all(&path).expect("created");
     // Left from a log that could not be opened and was set aside.
     fs::write(path.join("cleaner-offset-checkpoint"), "0\n1\norders 0 2\n").expect("written");
-    let (a, b) = (log_dir(&directory.path().join("a"), 1), log_dir(&path, 2));
+    let a = log_dir(&directory.path().join("a"), 1);
+    let b = log_dir(&path, 2);
     assert_eq!(b.cleaned_up_to(&name()), Some(Offset(2)));
     let mut source = a.create(&name(), TopicId::from_random([1; 16]), Arc::new(config())).expect("created");
     append(&mut source, 3, 1);
@@ -93,7 +96,8 @@ fn moved_log_does_not_inherit_an_earlier_cleaner_offset() {
 #[test]
 fn moved_log_without_records_keeps_its_producer_state() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let (a, b) = (log_dir(&directory.path().join("a"), 1), log_dir(&directory.path().join("b"), 2));
+    let a = log_dir(&directory.path().join("a"), 1);
+    let b = log_dir(&directory.path().join("b"), 2);
     let mut source = a.create(&name(), TopicId::from_random([1; 16]), Arc::new(config())).expect("created");
     source.append_as_leader(&idempotent(0, 3, 7, 0)).expect("appended");
     source.flush().expect("flushed");
@@ -109,7 +113,8 @@ fn moved_log_without_records_keeps_its_producer_state() {
 #[tokio::test]
 async fn moved_log_keeps_its_corruption_marker() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let (a, b) = (log_dir(&directory.path().join("a"), 1), log_dir(&directory.path().join("b"), 2));
+    let a = log_dir(&directory.path().join("a"), 1);
+    let b = log_dir(&directory.path().join("b"), 2);
     let mut source = a.create(&name(), TopicId::from_random([1; 16]), Arc::new(config())).expect("created");
     append(&mut source, 3, 1);
     source.flush().expect("flushed");
@@ -125,7 +130,8 @@ async fn moved_log_keeps_its_corruption_marker() {
 #[tokio::test]
 async fn copy_from_a_failed_move_never_replaces_its_source() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let (a, b) = (log_dir(&directory.path().join("a"), 1), log_dir(&directory.path().join("b"), 2));
+    let a = log_dir(&directory.path().join("a"), 1);
+    let b = log_dir(&directory.path().join("b"), 2);
     let mut source = a.create(&name(), TopicId::from_random([1; 16]), Arc::new(config())).expect("created");
     append(&mut source, 3, 1);
     source.flush().expect("flushed");
@@ -151,7 +157,8 @@ async fn copy_from_a_failed_move_never_replaces_its_source() {
     let config_of = |_: &PartitionName| Arc::new(config());
     let (found_in_a, _) = a.load(1, false, config_of).await.expect("loaded");
     let (found_in_b, _) = b.load(1, false, config_of).await.expect("loaded");
-    let (stayed, copy) = (&found_in_a[0], &found_in_b[0]);
+    let stayed = &found_in_a[0];
+    let copy = &found_in_b[0];
     assert!(vltava_storage::is_newer(&stayed.as_duplicate(), &copy.as_duplicate()));
     assert!(!vltava_storage::is_newer(&copy.as_duplicate(), &stayed.as_duplicate()));
 
@@ -168,7 +175,8 @@ async fn copy_from_a_failed_move_never_replaces_its_source() {
 #[tokio::test]
 async fn unfinished_future_log_is_removed_and_reported_at_the_next_start() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let (a, b) = (log_dir(&directory.path().join("a"), 1), log_dir(&directory.path().join("b"), 2));
+    let a = log_dir(&directory.path().join("a"), 1);
+    let b = log_dir(&directory.path().join("b"), 2);
     let mut source = a.create(&name(), TopicId::from_random([1; 16]), Arc::new(config())).expect("created");
     append(&mut source, 3, 1);
     let mut abandoned = b.create_future(&name(), &source).expect("created");

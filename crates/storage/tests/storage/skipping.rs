@@ -74,10 +74,12 @@ proptest! {
         steps in prop::collection::vec((0..4_u8, 0..8), 1..60),
         skipped in any::<prop::sample::Index>(),
     ) {
-        let (mut producers, mut log) = ([(0, 0); 4], vec![]);
+        let mut producers = [(0, 0); 4];
+        let mut log = vec![];
         for (offset, (producer, kind)) in (0..).zip(steps) {
             let (epoch, sequence) = &mut producers[usize::from(producer)];
-            let (is_transactional, is_marker) = (producer < 2, producer < 2 && kind < 3);
+            let is_transactional = producer < 2;
+            let is_marker = producer < 2 && kind < 3;
             if kind == 0 {
                 (*epoch, *sequence) = (*epoch + 1, 0);
             }

@@ -341,7 +341,8 @@ impl Engine {
             let receipt = self.inputs.on_write(&output).map(Receipt::Input);
             let Output { topic, partition, time, key, value, headers } = output;
             self.has_uncommitted_output = true;
-            let (topic, timestamp) = (self.plan.topics[topic].clone(), time.map(TimestampMs));
+            let topic = self.plan.topics[topic].clone();
+            let timestamp = time.map(TimestampMs);
             writer.send(ProducerRecord { topic, partition, timestamp, key, value, headers }, receipt).await?;
         }
         Ok(())
@@ -405,7 +406,8 @@ impl Engine {
             writer.secure_output().await?;
             let timestamp = Some(clock::now());
             for (partition, store) in stores(&mut self.tasks) {
-                let (topic, end) = (store.changelog.topic.clone(), Arc::clone(&store.changelog.end));
+                let topic = store.changelog.topic.clone();
+                let end = Arc::clone(&store.changelog.end);
                 for (key, value) in store.take_changes() {
                     let record = ProducerRecord {
                         topic: topic.clone(),

@@ -61,7 +61,8 @@ impl Inputs {
         assignment: &[TopicPartition],
         partition_counts: &BTreeMap<String, i32>,
     ) -> (Self, Vec<(usize, i32)>) {
-        let (mut inputs, mut tasks) = (Vec::new(), Vec::new());
+        let mut inputs = Vec::new();
+        let mut tasks = Vec::new();
         let unassigned = |topic| vec![None; partition_counts.get(topic).map_or(0, |count| *count as usize)];
         let mut by_topic: Vec<Vec<_>> = plan.topics.iter().map(unassigned).collect();
         for partition in assignment {
@@ -148,7 +149,8 @@ impl Inputs {
             [only] => only,
             _ => self.earliest(group, plan)?,
         };
-        let (input, feeds_event_time) = (&mut self.inputs[index], self.stages[self.groups[group].0].feeds_event_time);
+        let input = &mut self.inputs[index];
+        let feeds_event_time = self.stages[self.groups[group].0].feeds_event_time;
         if feeds_event_time && !input.queue.is_empty() {
             self.cause_absent_at = input.next_absent_at();
         }
@@ -192,8 +194,11 @@ impl Inputs {
     fn earliest(&mut self, group: usize, plan: &Plan) -> Option<usize> {
         let (stage, members) = &self.groups[group];
         let stage = &mut self.stages[*stage];
-        let (mut earliest, mut strict, mut in_loop) = (None, Bound::default(), Bound::default());
-        let (mut awaits_upstream, mut awaits_loop) = (false, false);
+        let mut earliest = None;
+        let mut strict = Bound::default();
+        let mut in_loop = Bound::default();
+        let mut awaits_upstream = false;
+        let mut awaits_loop = false;
         for index in members {
             let input = &mut self.inputs[*index];
             if let Some(time) = input.head_time(plan) {

@@ -32,7 +32,8 @@ type Event = (&'static str, u32, u32, i64);
 
 fn topology(shape: usize) -> Topology {
     let topology = Topology::new();
-    let (a, b): (Numbers, Numbers) = (topology.stream("a"), topology.stream("b"));
+    let a: Numbers = topology.stream("a");
+    let b: Numbers = topology.stream("b");
     let rekey = |stream: &Numbers| stream.map(|key, value| (value, key));
     let ms = Duration::from_millis;
     let pair = |one: &Numbers, other| one.join("pairs", other, JoinWindows::within(ms(5)).no_grace(), |one, _| *one);
@@ -178,13 +179,16 @@ impl Model {
         let mut records = Vec::new();
         for (index, Partition { log, in_flight, position, progress }) in self.partitions.values_mut().enumerate() {
             while let Some((record, receipt)) = in_flight.pop_front_if(|_| acknowledged >> index & 1 == 1) {
-                let (partition, offset, timestamp) = (record.partition, Some(record.offset), record.timestamp);
+                let partition = record.partition;
+                let offset = Some(record.offset);
+                let timestamp = record.timestamp;
                 receipt.inspect(|receipt| receipt.add(&RecordMetadata { partition, offset, timestamp }));
                 log.push(record);
             }
             if fetched >> index & 1 == 1 {
                 let start = *position;
-                let (next, end) = (log.len().min(start + max_records), Offset(log.len() as i64));
+                let next = log.len().min(start + max_records);
+                let end = Offset(log.len() as i64);
                 records.extend_from_slice(&log[start..next]);
                 *position = next;
                 *progress =
@@ -305,7 +309,8 @@ fn a_record_that_is_too_far_ahead_makes_no_other_record_late() {
 fn a_few_large_records_that_wait_pause_their_partition() {
     let mut model = Model::new(&topology(0));
     for _ in 0..2 {
-        let (key, value) = (Some(Bytes::from_static(&[0; 4])), Some(vec![0; 600_000].into()));
+        let key = Some(Bytes::from_static(&[0; 4]));
+        let value = Some(vec![0; 600_000].into());
         model.send("b", Output { topic: 0, partition: None, time: Some(0), key, value, headers: Vec::new() }, None);
     }
     model.plan.error_handler = Some(Box::new(|_| ErrorAction::Skip));

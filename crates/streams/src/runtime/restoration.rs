@@ -41,9 +41,11 @@ impl Restoration {
         });
         database.load(with_offsets.collect(), clock::now().0)?;
 
-        let (mut positions, mut behind) = (Vec::new(), BTreeMap::new());
+        let mut positions = Vec::new();
+        let mut behind = BTreeMap::new();
         for (partition, store) in stores(tasks) {
-            let (position, end) = (store.changelog.end.load(Ordering::Relaxed), ends[&key(partition, store)]);
+            let position = store.changelog.end.load(Ordering::Relaxed);
+            let end = ends[&key(partition, store)];
             if position < end {
                 let partition = TopicPartition::new(&store.changelog.topic, partition);
                 tracing::info!(%partition, position, end, "restoring state");

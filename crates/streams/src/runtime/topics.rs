@@ -54,7 +54,8 @@ pub(super) async fn prepare(admin: &mut Admin, config: &Config, plan: &Plan) -> 
     let sources = (0..plan.sources.len()).map(|source| plan.source_topic(source).to_owned());
     let names: Vec<String> = sources.chain(plan.changelogs.iter().cloned()).collect();
     for attempt in 1..=ATTEMPTS {
-        let (mut counts, mut ids) = (BTreeMap::new(), BTreeMap::new());
+        let mut counts = BTreeMap::new();
+        let mut ids = BTreeMap::new();
         for topic in admin.topics(Some(&names)).await.map_err(cannot("describe the topics"))? {
             let name = topic.name.as_ref().map(ToString::to_string).unwrap_or_default();
             match ApiError::check(topic.error_code, None) {

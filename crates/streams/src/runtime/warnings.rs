@@ -35,7 +35,8 @@ impl Warning {
 
     fn report(&mut self) {
         if let Tally { count: count @ 1.., first } = std::mem::take(&mut self.unreported) {
-            let (subject, first) = (self.subject, first.unwrap_or_default());
+            let subject = self.subject;
+            let first = first.unwrap_or_default();
             vltava_client::log_warning(format_args!("{subject}: {count}; the first is {first}"));
             self.reported_at = Some(Instant::now());
         }

@@ -59,7 +59,8 @@ pub(super) enum Receipt {
 impl Writer {
     /// With exactly-once processing, this ends the instance's previous transaction.
     pub(super) async fn connect(config: &Config, instance_id: Uuid) -> Result<Self> {
-        let (settings, security) = (config.producer.clone(), config.security.clone());
+        let settings = config.producer.clone();
+        let security = config.security.clone();
         let Some(mut transaction) = config.transaction.clone() else {
             let producer = Producer::with_security(settings, security).discard_on_drop();
             return Ok(Self { guarantee: Guarantee::AtLeastOnce(producer), failures: BTreeMap::new(), waits: None });

@@ -40,7 +40,8 @@ impl CacheKey {
 impl Ord for CacheKey {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
-        let (left, right) = (self.0.as_slice(), other.0.as_slice());
+        let left = self.0.as_slice();
+        let right = other.0.as_slice();
         let common = left.len().min(right.len());
         let Some(last) = common.checked_sub(8) else { return left.cmp(right) };
         let word = |bytes: &[u8], at: usize| u64::from_be_bytes(bytes[at..at + 8].try_into().expect("eight bytes"));

@@ -310,8 +310,10 @@ impl Store {
 
     fn take_expired_up_to(&mut self, limit: usize, retention: i64) -> Result<Vec<(i64, Key, Value)>> {
         let first_live = (self.stream_time - retention + 1).max(0);
-        let (mut expired, mut bytes) = (Vec::new(), 0);
-        let (mut next_expiry, mut resume_at) = (i64::MAX, Key::from_slice(&time_prefix(first_live)));
+        let mut expired = Vec::new();
+        let mut bytes = 0;
+        let mut next_expiry = i64::MAX;
+        let mut resume_at = Key::from_slice(&time_prefix(first_live));
         self.scan(&self.expired_below, &[BY_KEY], |key, value| {
             let (time, rest) = split_time(&key[1..])?;
             if time < first_live && expired.len() < limit && bytes < EXPIRY_STEP_BYTES {

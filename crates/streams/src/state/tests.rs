@@ -148,7 +148,8 @@ fn a_checkpoint_is_used_only_for_the_same_changelog_and_while_its_tombstones_las
 fn instances_share_a_directory_and_keep_their_ids() {
     let directory = tempfile::tempdir().unwrap();
     let open = || Database::open(directory.path(), 1 << 20, 0);
-    let (first, second) = (open().unwrap(), open().unwrap());
+    let first = open().unwrap();
+    let second = open().unwrap();
     assert_ne!(first.instance_id, second.instance_id);
     let id = first.instance_id;
     drop(first);

@@ -73,7 +73,8 @@ pub(super) fn fold<K: Codec, V: Codec, A: Codec>(
                 next.forward(task, Windowed { key: key.clone(), window: old }, None, old.end)?;
             }
         }
-        let (aggregate, mut stored) = (step(merged, value)?, task.buffer());
+        let aggregate = step(merged, value)?;
+        let mut stored = task.buffer();
         encode_timed(window.start, &aggregate, &mut stored)?;
         write(task.store(store), &prefix, window.end, Some(&stored));
         task.store(store).schedule(window.end + retention);
@@ -93,7 +94,8 @@ fn sessions<A: Codec>(store: &Store, prefix: &[u8], earliest_end: i64, latest_st
     let [from, to] = [earliest_end.max(0), i64::MAX].map(|end| [prefix, &end.to_be_bytes()].concat());
     let mut sessions = Vec::new();
     store.scan(&from, &to, |stored_key, stored| {
-        let ((end, _), (start, aggregate)) = (split_time(&stored_key[prefix.len()..])?, split_time(stored)?);
+        let (end, _) = split_time(&stored_key[prefix.len()..])?;
+        let (start, aggregate) = split_time(stored)?;
         if start <= latest_start {
             sessions.push((Window { start, end }, decode_stored(aggregate)?));
         }

@@ -47,7 +47,8 @@ pub(super) fn fold<K: Codec, V: Codec, A: Codec>(
     });
     let changes = input.then(move |task, key: K, value: V, time, next| {
         let stream_time = task.observe(store, time)?;
-        let (mut stored_key, mut buffer) = (task.buffer(), task.buffer());
+        let mut stored_key = task.buffer();
+        let mut buffer = task.buffer();
         stored_key.extend_from_slice(&time_prefix(0));
         encode_stored(&key, &mut stored_key)?;
         let mut is_late = false;
@@ -81,7 +82,8 @@ pub(super) fn fold<K: Codec, V: Codec, A: Codec>(
 
 /// Steps from one window end to the next, and looks the key up in each.
 fn open_windows<K: Codec, A: Codec>(store: &Store, key: &K, size: i64) -> Result<Vec<(Window, A)>> {
-    let (mut windows, mut from) = (Vec::new(), 0);
+    let mut windows = Vec::new();
+    let mut from = 0;
     loop {
         let mut next_end = None;
         store.scan(&time_prefix(from), &[BY_KEY], |stored_key, _| {

@@ -71,7 +71,8 @@ pub fn run_in_driver(mut settings: Settings) -> anyhow::Result<()> {
 
 fn build(settings: &mut Settings, exit_after: u64) -> anyhow::Result<Topology> {
     let steps: Vec<Step> = serde_json::from_str(&settings.take("plan").context("plan is not set")?)?;
-    let (topology, mut stack) = (Topology::new(), Vec::<Events>::new());
+    let topology = Topology::new();
+    let mut stack = Vec::<Events>::new();
     for (index, step) in steps.into_iter().enumerate() {
         let name = &format!("step-{index}");
         let mut pop = || stack.pop().context("a step has no input");

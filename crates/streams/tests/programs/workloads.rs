@@ -53,7 +53,8 @@ fn parity() -> Topology {
     write(&sessions.aggregate("session", String::new, concatenate, concatenate), "session");
     let windows = JoinWindows::between(2 * SECOND, 4 * SECOND).grace(3 * SECOND);
     stream("left").join("join", &stream("right"), windows, |left, right| format!("{left}{right}")).to("rust-join");
-    let (clicks, profiles) = (stream("clicks"), topology.table::<String, String>("profiles"));
+    let clicks = stream("clicks");
+    let profiles = topology.table::<String, String>("profiles");
     clicks.join_table(&profiles, concatenate).to("rust-table-join");
     clicks.left_join_table(&profiles, |click, profile| click + profile.as_deref().unwrap_or("?")).to("rust-left-join");
     topology

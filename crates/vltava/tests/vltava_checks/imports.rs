@@ -103,7 +103,8 @@ impl Crate {
     /// The module that defines an item, through any re-exports. `None` for a module, and for another crate's item.
     fn definer(&self, path: &[String]) -> Option<ItemPath> {
         let length = (0..=path.len()).rfind(|length| self.0.contains_key(&path[..*length]))?;
-        let (module, (name, rest)) = (&path[..length], path[length..].split_first()?);
+        let module = &path[..length];
+        let (name, rest) = path[length..].split_first()?;
         match self.0[module].imports.get(name) {
             Some(imported) if imported.is_empty() => None,
             Some(imported) => self.definer(&[imported, rest].concat()),
@@ -115,7 +116,9 @@ impl Crate {
 impl Module {
     fn parse(text: &str, own_path: &[String]) -> Self {
         let text = text.split("mod tests {").next().expect("split gives at least one part");
-        let (mut declarations, mut children, mut code) = (Vec::new(), BTreeSet::new(), String::new());
+        let mut declarations = Vec::new();
+        let mut children = BTreeSet::new();
+        let mut code = String::new();
         let mut lines = text.lines().map(str::trim).filter(|line| !line.starts_with("//"));
         while let Some(line) = lines.next() {
             let line = match line.strip_prefix("pub(") {
@@ -172,7 +175,8 @@ impl Module {
 
 /// The paths of a `use` tree, such as `a::b` and `a::c as d` for `a::{b, c as d};`.
 fn flatten(tree: &str) -> Vec<String> {
-    let (mut paths, mut prefixes) = (Vec::new(), Vec::new());
+    let mut paths = Vec::new();
+    let mut prefixes = Vec::new();
     for piece in tree.split_inclusive(['{', '}', ',', ';']) {
         let (text, end) = piece.split_at(piece.len() - 1);
         match (text.trim(), end) {

@@ -4,6 +4,7 @@ mod imports;
 mod layers;
 mod metrics;
 mod rules;
+mod statements;
 mod stopping;
 mod targets;
 mod version;

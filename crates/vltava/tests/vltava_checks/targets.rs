@@ -14,7 +14,8 @@ fn no_test_is_in_a_target_that_cargo_does_not_test() {
         // Only libraries can have documentation tests.
         let skips_examples = target["kind"][0] == "lib" && target["doctest"] == false;
         for path in sources(Path::new(target["src_path"].as_str().expect("a path"))) {
-            let (text, path) = (read(&path), path.display());
+            let text = read(&path);
+            let path = path.display();
             assert!(runs_tests || !has_test(&text), "{path} has a test, so its target needs `test = true`");
             assert!(!skips_examples || !has_example(&text), "{path} has an example, so remove `doctest = false`");
         }

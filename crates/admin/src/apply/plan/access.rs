@@ -23,7 +23,8 @@ pub fn quotas(desired: &Desired, state: &State, prune: bool) -> Vec<Step> {
         managed.extend(login_names(user).map(|name| (quota_entity(name), Some(place))));
     }
     managed.extend(desired.quotas.iter().flatten().map(|(entity, quota)| (entity.clone(), Some(&quota.place))));
-    let (mut steps, none) = (vec![], BTreeMap::new());
+    let mut steps = vec![];
+    let none = BTreeMap::new();
     for (entity, place) in &managed {
         let quota = desired.quotas.as_ref().and_then(|listed| listed.get(entity));
         let current = state.quotas.get(entity).unwrap_or(&none);
@@ -42,10 +43,13 @@ pub fn quotas(desired: &Desired, state: &State, prune: bool) -> Vec<Step> {
 
 pub fn users(desired: &Desired, state: &State, prune: bool) -> Vec<Step> {
     let nobody = BTreeMap::new();
-    let (listed, prune) = (desired.users.as_ref().unwrap_or(&nobody), prune && desired.users.is_some());
-    let (mut steps, none) = (vec![], BTreeMap::new());
+    let listed = desired.users.as_ref().unwrap_or(&nobody);
+    let prune = prune && desired.users.is_some();
+    let mut steps = vec![];
+    let none = BTreeMap::new();
     for (name, user) in listed {
-        let (stored, place) = (state.users.get(name).unwrap_or(&none), Some(&user.place));
+        let stored = state.users.get(name).unwrap_or(&none);
+        let place = Some(&user.place);
         let is_caller = state.caller.as_ref() == Some(&format!("User:{name}"));
         let wanted = match &user.mechanisms {
             Some(mechanisms) => mechanisms.clone(),
@@ -83,7 +87,8 @@ pub fn users(desired: &Desired, state: &State, prune: bool) -> Vec<Step> {
 
 pub fn acls(desired: &Desired, state: &State, prune: bool) -> Vec<Step> {
     let none = BTreeMap::new();
-    let (listed, prune) = (desired.acls.as_ref().unwrap_or(&none), prune && desired.acls.is_some());
+    let listed = desired.acls.as_ref().unwrap_or(&none);
+    let prune = prune && desired.acls.is_some();
     let add = |(acl, place): (&AclBinding, _)| Step {
         obstacle: ineffective_denial(acl),
         ..Step::new(Stage::NewAcls, Some(place), Change::AddAcl(acl.clone()))

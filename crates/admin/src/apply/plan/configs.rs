@@ -41,21 +41,24 @@ pub fn alterations(resource: &Resource, settings: &Settings, current: &Configs) 
             // It is only shown, because the step has an obstacle.
             None => HIDDEN,
         };
-        let (definition, from) = (definition(resource, name), current.own.get(name).cloned().flatten());
+        let definition = definition(resource, name);
+        let from = current.own.get(name).cloned().flatten();
         if from.as_ref().is_some_and(|from| is_same(definition, from, to)) {
             continue;
         }
         // As for a broker, an unknown config of its own may be a secret.
         let is_broker = matches!(resource, Resource::Cluster | Resource::Broker(_));
         let is_secret = setting.is_secret || definition.map_or(is_broker, ConfigDef::is_sensitive);
-        let (name, place) = (name.clone(), setting.place.clone());
+        let name = name.clone();
+        let place = setting.place.clone();
         alterations.push(Alteration { name, from, to: Some(to.to_owned()), is_secret, place });
     }
     for (name, from) in &current.own {
         // The controller sets this one itself, and keeps it for eligible leader replicas.
         let is_permanent = *resource == Resource::Cluster && name == "min.insync.replicas";
         if !settings.values.contains_key(name) && !is_transient(name) && !is_permanent {
-            let (name, place) = (name.clone(), settings.place.clone());
+            let name = name.clone();
+            let place = settings.place.clone();
             alterations.push(Alteration { name, from: from.clone(), to: None, is_secret: false, place });
         }
     }

@@ -33,7 +33,9 @@ pub struct Access {
 }
 
 pub async fn ask(round: &Round<'_>, changes: &[Change], facts: &Facts) -> Access {
-    let (mut of_clients, mut of_passwords, mut of_quotas) = (false, false, false);
+    let mut of_clients = false;
+    let mut of_passwords = false;
+    let mut of_quotas = false;
     let mut acl_types = vec![];
     for change in changes {
         of_clients |= match change {
@@ -103,7 +105,8 @@ async fn acls(round: &Round<'_>) -> Found<(Authorizer, AclSet)> {
 }
 
 async fn members(round: &Round<'_>, changes: &[Change]) -> Found<Members> {
-    let (mut admin, mut members) = (round.admin.fork(), Members::new());
+    let mut admin = round.admin.fork();
+    let mut members = Members::new();
     let listed = round.within("the groups", admin.list_groups(&[], &[])).await?;
     let active = listed.iter().filter(|group| !group.group_state.eq_ignore_ascii_case("empty"));
     let names = active.map(|group| group.group_id.to_string());
@@ -118,7 +121,8 @@ async fn members(round: &Round<'_>, changes: &[Change]) -> Found<Members> {
 }
 
 async fn transactional_ids(round: &Round<'_>, changes: &[Change]) -> Found<Vec<String>> {
-    let (mut admin, all) = (round.admin.fork(), TransactionFilter::default());
+    let mut admin = round.admin.fork();
+    let all = TransactionFilter::default();
     let listed = round.within("the transactional ids", admin.list_transactions(&all)).await?;
     let ids = listed.into_iter().map(|transaction| transaction.transactional_id);
     let ids = ids.filter(|id| !changes_of(changes, Resource::transactional_id(id)).is_empty());
@@ -127,7 +131,8 @@ async fn transactional_ids(round: &Round<'_>, changes: &[Change]) -> Found<Vec<S
 
 async fn credentials(round: &Round<'_>) -> Found<BTreeSet<(String, ScramMechanism)>> {
     round.require(Operation::Describe, "the users")?;
-    let (mut admin, mut credentials) = (round.admin.fork(), BTreeSet::new());
+    let mut admin = round.admin.fork();
+    let mut credentials = BTreeSet::new();
     for (user, stored) in round.within("the users", admin.describe_scram_credentials(&[])).await? {
         credentials.extend(stored.unwrap_or_default().into_keys().map(|mechanism| (user.clone(), mechanism)));
     }

@@ -20,7 +20,8 @@ const DESCRIBE_CONFIGS_VERSION: i16 = 4;
 const TOPICS_PER_REQUEST: usize = 200;
 
 pub async fn read(round: &Round<'_>, changes: &[Change], facts: &mut Facts) {
-    let (mut keys, mut has_configs) = (NAMES.clone(), false);
+    let mut keys = NAMES.clone();
+    let mut has_configs = false;
     for change in changes {
         if let Change::Configs { changes, .. } = change {
             keys.extend(changes.iter().map(|change| change.name.as_str()));
@@ -61,7 +62,9 @@ async fn describe(
     keys: &BTreeSet<&str>,
 ) -> (BTreeMap<String, Levels>, Found<()>) {
     let what = broker.map_or("the configs of topics".to_owned(), |id| format!("the configs of broker {id}"));
-    let (mut admin, mut found, mut outcome) = (round.admin.fork(), BTreeMap::new(), Ok(()));
+    let mut admin = round.admin.fork();
+    let mut found = BTreeMap::new();
+    let mut outcome = Ok(());
     for names in names.chunks(TOPICS_PER_REQUEST) {
         let request = request(kind, names, keys);
         let response = match broker {

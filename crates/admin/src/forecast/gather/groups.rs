@@ -45,7 +45,8 @@ pub async fn add(round: &Round<'_>, changes: &[Change], listings: Vec<Found<Grou
     if partitions.is_empty() {
         return;
     }
-    let (mut admin, mut gaps) = (round.admin.fork(), vec![]);
+    let mut admin = round.admin.fork();
+    let mut gaps = vec![];
     let limit = round.deadline.saturating_duration_since(Instant::now()) / 2;
     let lags = round.within("the lag of groups", read_ends(&mut admin, &partitions, limit, &mut gaps)).await;
     facts.gaps.extend(gaps);

@@ -51,7 +51,8 @@ pub async fn ask_leaders(
 }
 
 async fn ask_leader(round: &Round<'_>, leader: i32, requests: Vec<Offsets>) -> Answer {
-    let (mut admin, mut answer) = (round.admin.fork(), Answer::default());
+    let mut admin = round.admin.fork();
+    let mut answer = Answer::default();
     for wanted in &requests {
         match round.within(format!("the offsets of broker {leader}"), admin.list_offsets(wanted)).await {
             Ok(found) => answer.offsets.extend(found.into_iter().filter_map(|(partition, offset)| {

@@ -70,7 +70,9 @@ async fn read_logs(admin: &mut Admin, reachable: &BTreeSet<i32>, facts: &mut Fac
     for (partition, &leader) in &leaders {
         by_leader.entry(leader).or_default().insert(partition.clone(), leader);
     }
-    let (retentions, slowest, now_ms) = (&retentions, &slowest, facts.now_ms);
+    let retentions = &retentions;
+    let slowest = &slowest;
+    let now_ms = facts.now_ms;
     let reads = Vec::from_iter(by_leader.into_values().map(|led| {
         let mut admin = admin.fork();
         async move {

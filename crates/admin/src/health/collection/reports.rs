@@ -85,7 +85,8 @@ impl Collector {
 
     /// Asks only the running voters that are not brokers.
     pub fn ask_controllers(&self) -> impl Future<Output = Answers> + use<> {
-        let (ids, limit) = (self.controllers.clone(), self.admin.time_left() / 2);
+        let ids = self.controllers.clone();
+        let limit = self.admin.time_left() / 2;
         let relayed = join_all(Vec::from_iter(ids.iter().map(|id| timeout(limit, ask_voter(self.admin.fork(), *id)))));
         async move {
             let mut answers = Answers::default();

@@ -29,7 +29,8 @@ pub async fn check_stop_with_racks(
     racks: &[String],
     quorum_wait: Duration,
 ) -> Result<StopImpact, StopError> {
-    let (mut facts, mut nodes) = (Facts::default(), nodes.clone());
+    let mut facts = Facts::default();
+    let mut nodes = nodes.clone();
     quorum(admin, quorum_wait, &mut facts).await;
     if !matches!(facts.quorum, Quorum::Lost) {
         brokers(admin, &mut facts).await;

@@ -8,7 +8,8 @@ pub fn backups(facts: &Facts) -> Vec<Finding> {
     let statuses =
         || facts.tiering.iter().filter(|it| it.store_problem.is_none() || it.backup.is_enabled).map(|it| &it.backup);
     let first = |problem: fn(&BackupStatus) -> &Option<String>| statuses().find_map(|it| problem(it).clone());
-    let (problem, mut findings) = (first(|it| &it.problem), vec![]);
+    let problem = first(|it| &it.problem);
+    let mut findings = vec![];
     if let Some(overdue) = statuses().find(|it| it.is_overdue) {
         let state = match overdue.age_ms {
             Some(age_ms) => format!("the newest backup point is {} minutes old", age_ms / 60_000),

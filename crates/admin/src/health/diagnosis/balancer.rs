@@ -138,7 +138,8 @@ fn lasting_obstacle(obstacle: &Obstacle, status: &Status, facts: &Facts) -> Opti
 }
 
 fn out_of_service(broker: &Broker) -> Option<Finding> {
-    let (id, replicas) = (broker.id, broker.replicas);
+    let id = broker.id;
+    let replicas = broker.replicas;
     let (state, fix) = if is(broker, Condition::Maintenance) {
         ("is in maintenance, and balancing waits for it".to_owned(), "When the work is done:")
     } else if is(broker, Condition::Emptied) {

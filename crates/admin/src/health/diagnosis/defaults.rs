@@ -12,7 +12,8 @@ pub const SET_MIN_INSYNC_REPLICAS: [&str; 5] = ["configs", "set", "broker", "def
 pub fn findings(facts: &Facts) -> Vec<Finding> {
     let defaults = || facts.brokers.values().filter_map(|broker| broker.defaults.as_ref());
     let note = |problem: &str, fix: &str| Finding::new(Severity::Note, Check::Partitions, problem, fix);
-    let (replicas, mut findings) = (facts.brokers.len().min(REPLICAS), vec![]);
+    let replicas = facts.brokers.len().min(REPLICAS);
+    let mut findings = vec![];
     if replicas > 1 && defaults().any(|it| it.replication_factor == 1) {
         let problem = "default.replication.factor is 1, so a new topic has one copy unless its creator asks for more";
         findings.push(note(problem, &set_replication_factor(replicas)));

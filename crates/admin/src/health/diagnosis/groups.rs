@@ -12,7 +12,8 @@ use crate::moves::names;
 
 /// A warning for each group that runs. The others may be abandoned, so they share a note.
 pub fn retention(facts: &Facts) -> Vec<Finding> {
-    let (mut findings, mut idle) = (vec![], BTreeMap::<Risk, Vec<(&str, i64)>>::new());
+    let mut findings = vec![];
+    let mut idle = BTreeMap::<Risk, Vec<(&str, i64)>>::new();
     for group in &facts.groups {
         let mut found: BTreeMap<(Risk, bool), (Vec<&Partition>, i64)> = BTreeMap::new();
         for (partition, risk, offsets) in group.risks(&facts.logs) {

@@ -107,7 +107,8 @@ pub fn brokers(facts: &Facts) -> Vec<Finding> {
         if broker.is_fenced {
             return Some(fenced(*id, facts));
         }
-        let (address, failure) = (&broker.address, broker.address_failure.as_ref()?);
+        let address = &broker.address;
+        let failure = broker.address_failure.as_ref()?;
         if !broker.is_silent && super::addresses::is_shared(address, facts) {
             return None;
         }
@@ -258,7 +259,8 @@ fn disk(id: i32, reserve_bytes: i64, directory: &Directory, facts: &Facts) -> Op
     };
     let size = |bytes: i64| HumanBytes(bytes.unsigned_abs());
     let problem = format!("{subject} {state}: {} of {} are free", size(usable), size(total));
-    let (is_full, missing_bytes) = (severity == Severity::Critical, (needed - usable).max(0));
+    let is_full = severity == Severity::Critical;
+    let missing_bytes = (needed - usable).max(0);
     let worthwhile_bytes = missing_bytes + (total / 100).min(WORTHWHILE_BYTES);
     let Some(shrinking) = shrinking::best(directory, worthwhile_bytes, is_full, facts) else {
         let fix = "Enlarge the disk, delete other files on it, or delete topics. See what the broker stores:";

@@ -49,7 +49,8 @@ struct Offline {
 /// The partitions without a leader, by cause.
 pub fn outages(facts: &Facts) -> Vec<Finding> {
     let mut reported: BTreeMap<&Partition, &Cause> = BTreeMap::new();
-    let (mut waits, mut electable) = (BTreeMap::new(), BTreeSet::new());
+    let mut waits = BTreeMap::new();
+    let mut electable = BTreeSet::new();
     for node in nodes(facts).into_values() {
         waits.extend(node.report.elections.iter().map(|(partition, election)| (partition, election.wait)));
         for outage in &node.report.outages {
@@ -64,7 +65,8 @@ pub fn outages(facts: &Facts) -> Vec<Finding> {
     }
     let mut groups: BTreeMap<Offline, Vec<&Partition>> = BTreeMap::new();
     for (partition, state) in facts.partitions.iter().filter(|(_, state)| state.leader.is_none()) {
-        let (cause, wait) = (cause(state, reported.get(partition).copied(), facts), waits.get(partition).copied());
+        let cause = cause(state, reported.get(partition).copied(), facts);
+        let wait = waits.get(partition).copied();
         let is_unlimited = wait.map_or_else(|| !electable.contains(partition), Wait::is_unlimited);
         groups.entry(Offline { cause, wait, is_unlimited }).or_default().push(partition);
     }
@@ -200,7 +202,8 @@ pub fn transactions(facts: &Facts) -> Vec<Finding> {
 }
 
 fn transaction(open: &Transaction) -> Finding {
-    let (partition, seconds) = (name(&open.partition), open.age_ms / 1000);
+    let partition = name(&open.partition);
+    let seconds = open.age_ms / 1000;
     let effect = format!("read_committed consumers of {partition} cannot pass offset {}", open.start_offset);
     let Some((id, state)) = &open.owner else {
         let problem =

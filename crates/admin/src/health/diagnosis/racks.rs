@@ -65,7 +65,8 @@ fn quorum(rack: &str, racks: &Racks<'_>, voters: &[Voter]) -> Finding {
 
 /// A note, because a topic's settings may allow it. Replicas in too few racks, or out of sync, have their own warnings.
 fn topics(rack: &str, harms: &[Harm]) -> Option<Finding> {
-    let (mut offline, mut refusing) = (vec![], vec![]);
+    let mut offline = vec![];
+    let mut refusing = vec![];
     for harm in harms {
         match harm {
             Harm::QuorumLost { .. } => {}

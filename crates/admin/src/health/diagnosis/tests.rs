@@ -269,7 +269,8 @@ fn an_unclean_election_is_offered_only_for_a_wait_without_a_time_limit() {
         let mut found = findings(|facts| {
             partition(facts).leader = None;
             broker(facts, 3).is_fenced = true;
-            let (id, cause) = (("t".to_owned(), 0), remedies::Cause::BrokersDown { brokers: [3].into() });
+            let id = ("t".to_owned(), 0);
+            let cause = remedies::Cause::BrokersDown { brokers: [3].into() };
             let outage = Outage { cause, has_leader: false, may_elect_unasked: true, partitions: vec![id.clone()] };
             assert!(!outage.to_string().contains("unclean"), "{outage}");
             let election = election.map(|fields| serde_json::from_str(&format!(r#"{{{fields}, "replicas": []}}"#)));
@@ -361,7 +362,8 @@ fn disks_are_offline_full_or_nearly_full() {
 fn certificates_are_reported_as_they_near_their_end() {
     let change = |facts: &mut Facts| {
         for (id, days) in [(1, 90), (2, 10), (3, 1)] {
-            let (subject, expires_at) = (format!("CN=b{id}"), TimestampMs(days * DAY_MS));
+            let subject = format!("CN=b{id}");
+            let expires_at = TimestampMs(days * DAY_MS);
             broker(facts, id).certificates = vec![CertificateInfo { store: StoreKind::KeyStore, subject, expires_at }];
         }
     };
@@ -586,7 +588,8 @@ fn the_advice_for_a_full_disk_keeps_the_history_of_a_tiered_topic() {
 /// Gives the cluster a balancer in `continuous` mode with nothing to do.
 fn balancer(facts: &mut Facts) -> &mut messages::Status {
     let broker = |id| messages::Broker { id, condition: "active".to_owned(), replicas: 1, ..Default::default() };
-    let (mode, brokers) = ("continuous".to_owned(), facts.brokers.keys().copied().map(broker).collect());
+    let mode = "continuous".to_owned();
+    let brokers = facts.brokers.keys().copied().map(broker).collect();
     facts.balancer.get_or_insert(messages::Status { mode, brokers, ..Default::default() })
 }
 
@@ -681,7 +684,8 @@ fn replicas_share_a_rack_only_if_no_other_can_take_one() {
         });
         found.iter().any(|finding| finding.problem == "replicas are in fewer racks than they could be: t-0")
     };
-    let (a, b) = (Some("a"), Some("b"));
+    let a = Some("a");
+    let b = Some("b");
     assert!(is_reported([a, a, b], &[1, 2], "active"));
     assert!(!is_reported([a, a, b], &[1, 2], "draining"));
     assert!(!is_reported([a, a, b], &[1, 3], "active"));

@@ -134,7 +134,8 @@ fn each_fault_fails_only_its_own_item() {
 
 #[test]
 fn the_plain_doctor_notes_only_the_defaults_that_the_cluster_has_brokers_for() {
-    let (factor, minimum) = ("default.replication.factor", "min.insync.replicas");
+    let factor = "default.replication.factor";
+    let minimum = "min.insync.replicas";
     for (count, expected) in [(1, vec![]), (2, vec![factor]), (3, vec![factor, minimum])] {
         let mut facts = cluster(|it| (settings(it).replication_factor, settings(it).min_insync_replicas) = (1, 1));
         facts.brokers.retain(|id, _| *id <= count);

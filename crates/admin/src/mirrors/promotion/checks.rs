@@ -43,7 +43,8 @@ pub fn no_writes(before: &Survey, after: &Survey) -> Result<Option<String>, Fail
 pub fn outstanding(partitions: &[PartitionStatus], survey: &Survey) -> Result<Option<String>, Failure> {
     let mut waiting = vec![];
     for partition in partitions {
-        let (name, source) = (partition.name(), source_of(partition, survey)?);
+        let name = partition.name();
+        let source = source_of(partition, survey)?;
         let behind = source.high_watermark - partition.high_watermark;
         waiting.extend(match &partition.reason {
             _ if partition.state == State::Offline => unsettled(partition, Phase::Mirroring),
@@ -105,7 +106,8 @@ pub fn losses(partitions: &[PartitionStatus], survey: Option<&Survey>) -> BTreeS
     let absent = survey.into_iter().flat_map(offsets).filter(|(topic, index, _)| !copied.contains(&(*topic, *index)));
     losses.extend(absent.map(|(topic, index, _)| format!("{topic}-{index} exists only on the source")));
     for partition in partitions {
-        let (name, end) = (partition.name(), partition.high_watermark);
+        let name = partition.name();
+        let end = partition.high_watermark;
         let current = survey.and_then(|survey| lookup(survey, &partition.topic, partition.partition));
         let source_end = current.map(|source| source.high_watermark).or(partition.source.map(|(_, end)| end));
         let age = partition.lag_ms.map(|ms| format!(", written in the last {} seconds", ms / 1000 + 1));
@@ -158,7 +160,8 @@ pub fn losses(partitions: &[PartitionStatus], survey: Option<&Survey>) -> BTreeS
 
 /// Fails for a partition that can never be complete.
 fn source_of(partition: &PartitionStatus, survey: &Survey) -> Result<SourceOffsets, Failure> {
-    let (topic, stop) = (&partition.topic, partition.reason.as_deref().filter(|_| partition.state == State::Stopped));
+    let topic = &partition.topic;
+    let stop = partition.reason.as_deref().filter(|_| partition.state == State::Stopped);
     lookup(survey, topic, partition.partition).filter(|_| stop.is_none()).ok_or_else(|| {
         let reason = partition.reason.as_deref().unwrap_or("the source does not show it to the mirror's user");
         let advice = stop.map(|_| format!("\n{}", partition.advice())).unwrap_or_default();
@@ -196,7 +199,8 @@ mod tests {
     }
 
     fn copied(change: fn(&mut PartitionStatus)) -> [PartitionStatus; 1] {
-        let (topic, state) = ("t".to_owned(), State::CaughtUp);
+        let topic = "t".to_owned();
+        let state = State::CaughtUp;
         let mut status = PartitionStatus { topic, state, high_watermark: 9, is_settled: true, ..Default::default() };
         change(&mut status);
         [status]

@@ -37,7 +37,8 @@ impl<'a> Letter<'a> {
             let partition = (topic.to_owned(), text(header::PARTITION)?.parse().ok()?);
             Some((partition, Offset(text(header::OFFSET)?.parse().ok()?)))
         };
-        let (topic_id, is_copy) = (text(header::TOPIC_ID), text(header::COPIED) == Some("true"));
+        let topic_id = text(header::TOPIC_ID);
+        let is_copy = text(header::COPIED) == Some("true");
         (text(header::GROUP)? == group).then(|| Self { record, source: source(), topic_id, own_headers, is_copy })
     }
 

@@ -63,7 +63,8 @@ struct LastLetter {
 
 impl Positions {
     pub fn new(queue: &str, dead_letter_topic: &str, topic_id: TopicId) -> Self {
-        let (topic, (own, others, gaps)) = (format!("{dead_letter_topic}{REDRIVE_SUFFIX}"), Default::default());
+        let topic = format!("{dead_letter_topic}{REDRIVE_SUFFIX}");
+        let (own, others, gaps) = Default::default();
         Self { topic, topic_id: topic_id.to_string(), queue: queue.to_owned(), own, others, gaps }
     }
 
@@ -129,8 +130,8 @@ impl Positions {
                 return Ok(*offset);
             }
         }
-        let (mut reader, mut position) =
-            (Reader::new(clients, topic, partition, log.start..log.end.min(last.offset))?, 0);
+        let mut reader = Reader::new(clients, topic, partition, log.start..log.end.min(last.offset))?;
+        let mut position = 0;
         while let Some((records, _)) = reader.next().await? {
             let count = records.iter().take_while(|it| it.timestamp <= *last.timestamps.start()).count();
             position = records[..count].last().map_or(position, |it| it.offset.0 + 1);
@@ -180,7 +181,8 @@ impl Positions {
 
     fn plain_record(&self, partition: i32, key_suffix: &str, value: String) -> ProducerRecord {
         let key = Some(format!("{}:{}:{partition}{key_suffix}", self.topic_id, self.queue).into());
-        let (topic, value) = (self.topic.clone(), Some(value.into()));
+        let topic = self.topic.clone();
+        let value = Some(value.into());
         ProducerRecord { topic, partition: Some(0), timestamp: None, key, value, headers: vec![] }
     }
 

@@ -33,7 +33,8 @@ impl Reader {
         settings.set("isolation.level", "read_committed");
         settings.set("auto.offset.reset", "none");
         settings.set("allow.auto.create.topics", "false");
-        let (config, partition) = (ConsumerConfig::from_settings(&mut settings)?, TopicPartition::new(topic, index));
+        let config = ConsumerConfig::from_settings(&mut settings)?;
+        let partition = TopicPartition::new(topic, index);
         let mut consumer = Consumer::with_security(config, GroupProtocol::Classic, clients.security.clone())
             .with_rack(settings.get("client.rack").unwrap_or_default());
         consumer.assign([(partition.clone(), Start::Offset(Offset(offsets.start)))]);

@@ -105,7 +105,9 @@ impl Sources {
         // A slice would keep its whole fetch in memory.
         let copy = |bytes: &Option<Bytes>| bytes.as_deref().map(Bytes::copy_from_slice);
         let headers = headers.iter().map(|it| RecordHeader { key: it.key.to_vec().into(), value: copy(&it.value) });
-        let (key, value, headers) = (copy(key), copy(value), headers.collect());
+        let key = copy(key);
+        let value = copy(value);
+        let headers = headers.collect();
         Ok(Ok(ProducerRecord { topic: topic.clone(), partition: Some(*index), timestamp: None, key, value, headers }))
     }
 

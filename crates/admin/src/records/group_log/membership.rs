@@ -104,7 +104,8 @@ fn of_share_group(record: ShareGroupRecord) -> Entry {
             })
         }
         Record::Page(id, slot, value) => {
-            let (topic_id, partition) = (json!(id.topic_id.to_string()), json!(id.partition.0));
+            let topic_id = json!(id.topic_id.to_string());
+            let partition = json!(id.partition.0);
             let key = vec![("topicId", topic_id), ("partition", partition), ("slot", json!(slot))];
             entry("SharePartitionPage", key, value, |page| json!({ "startOffset": page.start_offset().0 }))
         }

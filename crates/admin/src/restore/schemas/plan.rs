@@ -65,7 +65,8 @@ impl Snapshot {
     pub fn keep_new(&mut self, seen: &mut BTreeSet<(Name, i32)>) {
         let new =
             self.versions.iter().filter(|(name, it)| seen.insert(((*name).clone(), it.id)) || !self.own.is_empty());
-        let (mut pending, mut kept) = (Vec::from_iter(new.map(|(name, _)| name)), BTreeSet::new());
+        let mut pending = Vec::from_iter(new.map(|(name, _)| name));
+        let mut kept = BTreeSet::new();
         while let Some(name) = pending.pop() {
             if kept.insert(name.clone()) {
                 pending.extend(self.versions.get(name).into_iter().flat_map(|it| &it.references));
@@ -108,7 +109,8 @@ impl Plan {
         let saved_live =
             |subject: &str| of(&snapshot.versions, subject).filter(|(_, it)| it.is_live).map(|(name, _)| name);
         let unused = snapshot.own.iter().filter(|subject| latest(subject).is_none());
-        let (mut pending, mut live) = (Vec::from_iter(unused.flat_map(|subject| saved_live(subject))), BTreeSet::new());
+        let mut pending = Vec::from_iter(unused.flat_map(|subject| saved_live(subject)));
+        let mut live = BTreeSet::new();
         while let Some(name @ (subject, _)) = pending.pop() {
             let Some(&number) = numbers.get(name) else { continue };
             if latest(subject).is_none_or(|latest| number <= latest) && live.insert((subject.clone(), number)) {
@@ -128,7 +130,8 @@ impl Plan {
 /// Finds each saved version in `present`, or adds it there as soft-deleted. Returns their numbers, and those that were added.
 /// If a number is taken, the subject's later versions move up too, so that they keep their order.
 fn assign_numbers<'a>(snapshot: &'a Snapshot, present: &mut Present) -> (BTreeMap<&'a Name, i32>, BTreeSet<&'a Name>) {
-    let (mut numbers, mut lost) = (BTreeMap::<&Name, i32>::new(), BTreeSet::new());
+    let mut numbers = BTreeMap::<&Name, i32>::new();
+    let mut lost = BTreeSet::new();
     for (name @ (subject, saved), version) in &snapshot.versions {
         let previous = numbers.last_key_value().filter(|(it, _)| it.0 == *subject).map_or(0, |(_, number)| *number);
         let same = Vec::from_iter(of(present, subject).filter(|(_, (id, _))| *id == version.id).map(|(it, _)| it.1));
@@ -173,7 +176,8 @@ mod tests {
         let name = |text: &str| (text[..1].to_lowercase(), text[1..2].parse::<i32>().unwrap());
         let version = |text: &str| {
             let references = text.split('>').skip(1).map(name).map(|it| json!({ "subject": it.0, "version": it.1 }));
-            let (id, deleted) = (text[3..4].parse::<i32>().unwrap(), text.starts_with(char::is_uppercase));
+            let id = text[3..4].parse::<i32>().unwrap();
+            let deleted = text.starts_with(char::is_uppercase);
             let value = json!({ "id": id, "deleted": deleted, "references": Vec::from_iter(references) });
             (name(text), SavedVersion::new(value).unwrap())
         };

@@ -10,7 +10,8 @@ use crate::loggers;
 
 /// Applies all operations or none.
 pub fn alter(operations: &[ConfigOperation], validate_only: bool) -> Result<(), ControllerError> {
-    let (mut changes, mut descriptions) = (vec![], vec![]);
+    let mut changes = vec![];
+    let mut descriptions = vec![];
     for operation in operations {
         let (name, targets, level) = read(operation)?;
         changes.extend(targets.iter().map(|target| (*target, level)));

@@ -66,7 +66,8 @@ mod tests {
 
     #[test]
     fn a_user_sees_only_what_they_may_describe() {
-        let (kind, cluster) = (EventKind::info("tested", Category::Change), Resource::CLUSTER.name);
+        let kind = EventKind::info("tested", Category::Change);
+        let cluster = Resource::CLUSTER.name;
         assert_eq!(seen(kind, None, &[], &["a"]), None);
         assert_eq!(seen(kind, None, &[], &[cluster]), Some(vec![]));
         assert_eq!(seen(kind, None, &["a", "b"], &["b"]), Some(vec!["b".to_owned()]));

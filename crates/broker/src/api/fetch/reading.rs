@@ -98,7 +98,8 @@ impl<'a> Reading<'a> {
 
     /// Authorizes and reads the partitions of the plan that have no target yet.
     pub async fn read_added(&mut self) {
-        let (context, first) = (self.context, self.targets.len());
+        let context = self.context;
+        let first = self.targets.len();
         let added = &self.plan.partitions[first..];
         self.targets.extend(added.iter().map(|(key, position)| Target::new(context, key, *position)));
         authorize(context, added, &mut self.targets[first..]);
@@ -126,7 +127,8 @@ impl<'a> Reading<'a> {
         }
         let context = self.context;
         context.budget.shrink_to(waiting_bytes(&self.plan.partitions));
-        let (total_partitions, deadline) = (self.plan.total_partitions, self.shorten(deadline));
+        let total_partitions = self.plan.total_partitions;
+        let deadline = self.shorten(deadline);
         let mut ended = std::pin::pin!(end_of_wait(context, total_partitions, deadline));
         let mut indexes = BTreeMap::<TopicPartition, usize>::new();
         let mut indexed = 0;
@@ -186,7 +188,8 @@ impl<'a> Reading<'a> {
         }
         self.totals.remove(&self.targets[index]);
         let allowance = self.allowance(&self.targets[index]);
-        let (broker, target) = (self.context.broker, &mut self.targets[index]);
+        let broker = self.context.broker;
+        let target = &mut self.targets[index];
         if mode == Mode::Count && target.count_new_records(broker, self.limits, allowance).await {
             self.outdated.insert(index);
         } else {

@@ -154,7 +154,8 @@ impl Target {
     }
 
     pub fn update(&self) -> PartitionUpdate {
-        let (result, has_records) = (self.result.as_ref(), self.record_bytes() > 0);
+        let result = self.result.as_ref();
+        let has_records = self.record_bytes() > 0;
         let must_report = result.is_err() || self.must_report();
         let is_active = has_records || must_report || self.has_backlog || self.is_pending || self.may_be_redirected;
         PartitionUpdate {
@@ -189,7 +190,8 @@ impl Target {
     /// The leader, if that is another broker. `None` too if the client has another leader epoch, because one of the two
     /// then needs new metadata.
     fn other_leader(&self, broker: &Broker) -> Option<BrokerId> {
-        let (id, image) = (self.id?, broker.image());
+        let id = self.id?;
+        let image = broker.image();
         let state = image.partition(id.topic_id, id.partition)?;
         let client_epoch = epoch_of_client(self.position.current_leader_epoch);
         if client_epoch.is_some_and(|epoch| epoch != state.leader_epoch) {
@@ -205,7 +207,8 @@ impl Target {
         (self.found_bytes, self.next_offset, self.has_backlog) = (0, request.offset, false);
         self.result = read.map(|FetchResult { read, aborted, .. }| {
             let aborted = aborted.iter().map(|aborted| {
-                let (producer_id, first_offset) = (aborted.producer_id.value(), aborted.first_offset.value());
+                let producer_id = aborted.producer_id.value();
+                let first_offset = aborted.first_offset.value();
                 make!(AbortedTransaction { producer_id, first_offset })
             });
             self.aborted = aborted.collect();
@@ -277,7 +280,8 @@ impl Target {
         if !self.was_cold || !may_block {
             return Some(warm);
         }
-        let (disk, partition) = (partition.disk(), Arc::clone(partition));
+        let disk = partition.disk();
+        let partition = Arc::clone(partition);
         let unsent_records = broker.unsent_records.clone();
         let read = move || {
             // Other reads may have used up memory while this one was queued.

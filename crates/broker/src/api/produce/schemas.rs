@@ -110,7 +110,8 @@ async fn append_at(
     let mut records = BytesMut::from(&records[..]);
     records[..size_of::<i64>()].fill(0);
     let batch = partition.validate_from_client(&records.freeze(), options, None).await?;
-    let (writers, writer) = (&context.broker.schemas.writers, context.connection.peer);
+    let writers = &context.broker.schemas.writers;
+    let writer = context.connection.peer;
     if !writers.lock().is_next(writer, Instant::now()) {
         return Err(ProduceError::Conflict.into());
     }

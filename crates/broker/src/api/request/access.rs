@@ -249,9 +249,12 @@ impl<'a> AccessContext<'a> {
     /// A filter for the topics that the caller may describe. Each call uses the current ACLs.
     pub fn describable_topics(&self) -> Option<TopicFilter> {
         self.authorizer(Operation::Describe, ResourceType::Topic)?;
-        let (broker, principal, address) = (Arc::clone(self.broker), self.principal.clone(), self.connection.peer.ip());
+        let broker = Arc::clone(self.broker);
+        let principal = self.principal.clone();
+        let address = self.connection.peer.ip();
         Some(Arc::new(move |topic| {
-            let (image, requester) = (broker.image(), Requester { principal: principal.as_str(), address });
+            let image = broker.image();
+            let requester = Requester { principal: principal.as_str(), address };
             broker.authorizer.as_ref().is_none_or(|authorizer| {
                 authorizer.decide(&image.acls, requester, Operation::Describe, Resource::topic(topic)).is_allowed()
             })

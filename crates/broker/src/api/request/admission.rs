@@ -90,7 +90,8 @@ async fn serve_large(
     body: &MeasuredBody,
     mut wanted: usize,
 ) -> Result<Option<Answer>, Refusal> {
-    let (budget, deadline) = (caller.budget, Instant::now() + WAIT_TIMEOUT);
+    let budget = caller.budget;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     let cause = loop {
         if wanted > budget.limit() {
             break Cause::Memory;
@@ -248,13 +249,16 @@ async fn refuse(
     body: &MeasuredBody,
     cause: Cause,
 ) -> Result<Option<Answer>, Refusal> {
-    let (budget, Footprint { entries, value_bytes, .. }) = (caller.budget, body.footprint());
+    let budget = caller.budget;
+    let Footprint { entries, value_bytes, .. } = body.footprint();
     budget.release();
     context.broker.request_memory.refusals(cause).fetch_add(1, Ordering::Relaxed);
     let message = cause.message(header.api, entries, budget.limit());
     if let Some(suppressed) = context.broker.request_memory.try_log_refusal(Instant::now()) {
         let client_id = context.client_id.map(|id| &id[..id.floor_char_boundary(100)]);
-        let (api, peer, principal) = (header.api.name(), context.connection.peer, caller.principal.as_str());
+        let api = header.api.name();
+        let peer = context.connection.peer;
+        let principal = caller.principal.as_str();
         warn!(
             api,
             %peer,

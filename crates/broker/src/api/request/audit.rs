@@ -47,7 +47,8 @@ pub(crate) struct Origin<'a> {
 impl Origin<'_> {
     /// Puts the sender before the event's message.
     fn emit(self, mut event: Event) {
-        let (principal, peer) = (self.principal.as_str(), self.connection.peer);
+        let principal = self.principal.as_str();
+        let peer = self.connection.peer;
         let client_id = abridged(self.client_id.unwrap_or_default());
         event.message = format!("{principal} at {} (client id {client_id}): {}", peer.ip(), event.message);
         let event = event.with_detail("principal", principal).with_detail("address", peer);
@@ -75,7 +76,8 @@ impl<'a> PendingChange<'a> {
             let Some(description) = change.description.as_deref() else { continue };
             if change.error_code == ErrorCode::None.code() {
                 let [before, after] = change.before_and_after();
-                let (before, after) = (before.as_deref(), after.as_deref());
+                let before = before.as_deref();
+                let after = after.as_deref();
                 event!(origin, change = description, before, after, outcome = "OK", "changed");
             } else {
                 event!(origin, change = description, outcome = error_name(change.error_code), "change failed");

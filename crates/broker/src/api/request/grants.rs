@@ -55,7 +55,8 @@ mod tests {
 
     #[test]
     fn a_grant_holds_for_one_operation_one_resource_and_one_set_of_acls() {
-        let (grants, mut acls) = (Grants::default(), Arc::new(AclSet::default()));
+        let grants = Grants::default();
+        let mut acls = Arc::new(AclSet::default());
         let is_remembered =
             |acls: &Arc<AclSet>, operation, resource| grants.check(acls, operation, resource, || Err("denied")).is_ok();
         let topic = Resource::topic("t");

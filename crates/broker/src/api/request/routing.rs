@@ -95,7 +95,8 @@ pub const fn isolation(level: i8) -> Result<Isolation, ErrorCode> {
 /// Groups a request's entries by topic, in the order of first mention. As in Kafka, the last entry for a partition counts.
 pub fn by_topic<'a, T>(entries: impl Iterator<Item = (&'a str, i32, T)>) -> Vec<(&'a str, Vec<(i32, T)>)> {
     let mut topics: Vec<(&str, Vec<(i32, T)>)> = vec![];
-    let (mut topic_positions, mut partition_positions) = (BTreeMap::new(), BTreeMap::new());
+    let mut topic_positions = BTreeMap::new();
+    let mut partition_positions = BTreeMap::new();
     for (name, index, entry) in entries {
         let topic = *topic_positions.entry(name).or_insert_with(|| {
             topics.push((name, vec![]));

@@ -115,7 +115,8 @@ pub async fn acknowledge(
     let given = batches.iter().filter(|(_, batches)| !batches.is_empty());
     let applied: Vec<_> =
         given.map(|(id, batches)| (*id, apply(context, member, *id, batches, is_renewal, config))).collect();
-    let (deadline, mut outcomes) = (Instant::now() + STORE_TIMEOUT, BTreeMap::new());
+    let deadline = Instant::now() + STORE_TIMEOUT;
+    let mut outcomes = BTreeMap::new();
     for (id, applied) in applied {
         let outcome = match applied {
             Ok(_) if mutation::is_off("share-durable-acknowledgement") => Ok(()),

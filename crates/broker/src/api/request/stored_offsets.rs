@@ -22,7 +22,8 @@ pub struct StoredOffsets {
 impl StoredOffsets {
     /// For any kind of group. It has no offsets if the coordinator does not answer.
     pub async fn read(context: &AccessContext<'_>, group: StrBytes) -> Self {
-        let (groups, mut offsets) = (&context.broker.groups, BTreeMap::new());
+        let groups = &context.broker.groups;
+        let mut offsets = BTreeMap::new();
         let all = make!(OffsetFetchRequestGroup { group_id: group.clone(), topics: None });
         for topic in groups.offset_fetch(all).await.into_iter().flat_map(|fetched| fetched.topics) {
             for partition in &topic.partitions {

@@ -114,7 +114,8 @@ impl<'a> Poll<'a> {
 
     fn ready_partitions(&mut self) -> Vec<Arc<HostedPartition>> {
         self.partitions.retain(|id| !self.fetched.contains_key(id));
-        let (broker, mut ready) = (self.context.broker, Vec::new());
+        let broker = self.context.broker;
+        let mut ready = Vec::new();
         self.partitions.retain(|id| {
             match self.session.ready_partition(broker, *id) {
                 Ok(hosted) => ready.extend(hosted),

@@ -178,7 +178,8 @@ mod tests {
     fn a_rewind_begins_a_run_that_outlasts_its_connection_for_a_minute() {
         let partition = TopicPartition { topic_id: TopicId::ZERO, partition: PartitionIndex(0) };
         let client = Client { id: "c".to_owned(), address: "10.0.0.1".to_owned() };
-        let (fetches, tally) = (Fetches::default(), Tally::default());
+        let fetches = Fetches::default();
+        let tally = Tally::default();
         let runs = || {
             let readers = fetches.readers(&[Some((&client, partition))], 0).remove(0);
             Vec::from_iter(readers.iter().map(|it| (it.run_start, it.run_end, it.is_rewind, it.is_connected)))

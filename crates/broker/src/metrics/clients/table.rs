@@ -358,7 +358,8 @@ impl Table {
             *open += entry.connections.len();
             *idle += entry.connections.values().filter(|(_, is_active)| !is_active).count();
         }
-        let (mut troubles, was_crowded) = (vec![], std::mem::take(&mut self.crowded));
+        let mut troubles = vec![];
+        let was_crowded = std::mem::take(&mut self.crowded);
         for (key, (counts, open, idle, quota)) in families {
             if let Some(quota) = quota {
                 troubles.push((key.trouble(Kind::Throttled), 1, format!("it exceeds its {quota}")));
@@ -616,7 +617,8 @@ mod tests {
         }
 
         fn connect(&mut self, host: u32, client_id: &str) -> (Arc<Tally>, (Key, u64)) {
-            let (key, tally) = (Key::new(Principal::anonymous(), IpAddr::V4(host.into()), client_id), Arc::default());
+            let key = Key::new(Principal::anonymous(), IpAddr::V4(host.into()), client_id);
+            let tally = Arc::default();
             let attached = self.table.attach(key, "PLAINTEXT", Arc::clone(&tally), self.now);
             (tally, attached)
         }

@@ -283,7 +283,8 @@ impl Episode {
 impl Troubles {
     /// Returns an event if the trouble begins now.
     pub fn note(&mut self, mut trouble: Trouble, count: u64, cause: &str, now: Instant) -> Option<Event> {
-        let (kind, rule) = (trouble.kind, trouble.kind.rule());
+        let kind = trouble.kind;
+        let rule = trouble.kind.rule();
         let episodes = self.by_kind.entry(kind).or_default();
         if !episodes.contains_key(&trouble) {
             let whole_address = Trouble::new(kind, trouble.address);
@@ -316,7 +317,8 @@ impl Troubles {
         let mut events = vec![];
         for episodes in self.by_kind.values_mut() {
             for (trouble, episode) in episodes.extract_if(.., &is_over).filter(|(_, episode)| episode.has_begun) {
-                let (name, seconds) = (trouble.kind.rule().event.name, episode.seconds());
+                let name = trouble.kind.rule().event.name;
+                let seconds = episode.seconds();
                 let message = format!("{name} has ended for {}, after {seconds} s", trouble.who());
                 events.push(trouble.event(ENDED, message, &episode).with_detail("trouble", name));
             }
@@ -362,7 +364,9 @@ mod tests {
 
     /// Notes a failure at each of these seconds. Returns the events' messages, and the doctor's problems at the end.
     fn check(kind: Kind, seconds: impl IntoIterator<Item = u32>) -> (Vec<String>, Vec<String>) {
-        let (mut troubles, start, mut events) = (Troubles::default(), Instant::now(), vec![]);
+        let mut troubles = Troubles::default();
+        let start = Instant::now();
+        let mut events = vec![];
         let mut now = start;
         for second in seconds {
             now = start + second * SECOND;
@@ -392,7 +396,8 @@ mod tests {
 
     #[test]
     fn invented_names_count_for_their_address() {
-        let (mut troubles, start) = (Troubles::default(), Instant::now());
+        let mut troubles = Troubles::default();
+        let start = Instant::now();
         for second in 0..1000 {
             troubles.note(trouble(Kind::FailedLogin, &second.to_string()), 1, "why", start + second * SECOND);
         }

@@ -89,7 +89,8 @@ impl Session {
         if self.login.expires_at.is_none_or(|at| Instant::now() < at) {
             return Ok(());
         }
-        let (principal, mechanism) = (self.login.principal.as_str(), self.login.mechanism.name());
+        let principal = self.login.principal.as_str();
+        let mechanism = self.login.mechanism.name();
         info!(target: AUDIT, principal, peer = %info.peer, listener = info.listener, mechanism, "session expired");
         broker.logins.count(&info.listener, Some(self.login.mechanism), LoginOutcome::Expired);
         Err(Ended::SessionExpired)
@@ -109,8 +110,9 @@ async fn attempt<R: AsyncRead + Unpin>(
     config: &ServerConfig,
     renewal: Option<Renewal<'_>>,
 ) -> Result<Session, Ended> {
-    let (broker, info, previous) =
-        (channel.broker, channel.info, renewal.as_ref().map(|renewal| &renewal.session.login));
+    let broker = channel.broker;
+    let info = channel.info;
+    let previous = renewal.as_ref().map(|renewal| &renewal.session.login);
     let tally = channel.tally;
     let max_frame_bytes = broker.config.network.socket_request_max_bytes;
     channel.frames.set_limits(config.max_receive_size().min(max_frame_bytes), broker.login_frames.clone());
@@ -165,7 +167,8 @@ impl<R: AsyncRead + Unpin> LoginChannel for BrokerLoginChannel<'_, '_, R> {
 
     async fn send_api_versions(&mut self, header: &Header, body: Bytes) -> Result<bool, Failure> {
         let Channel { broker, info, tally, software, .. } = *self.channel;
-        let (anonymous, no_quotas) = (Principal::anonymous(), Meter::default().counting_in(tally));
+        let anonymous = Principal::anonymous();
+        let no_quotas = Meter::default().counting_in(tally);
         let context = RequestContext {
             broker,
             image: broker.image(),
@@ -174,7 +177,8 @@ impl<R: AsyncRead + Unpin> LoginChannel for BrokerLoginChannel<'_, '_, R> {
             connection: info,
             patience: &CatchUpTimeout::default(),
         };
-        let (grants, budget) = (Grants::default(), Budget::new(&context.broker.request_memory));
+        let grants = Grants::default();
+        let budget = Budget::new(&context.broker.request_memory);
         let caller = Caller {
             principal: &anonymous,
             grants: &grants,

@@ -219,7 +219,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         if self.is_reserved() {
             return LENGTH_BYTES + length;
         }
-        let (received, now) = (self.buffer.len(), Instant::now());
+        let received = self.buffer.len();
+        let now = Instant::now();
         let transfer =
             self.transfer.get_or_insert(Transfer { begun: now, share: None, checked: (now, 0), due: (now, 0) });
         if received < self.pools.free_bytes {
@@ -236,7 +237,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
 
     fn check_progress(&mut self, length: usize) -> Result<(), ReadError> {
         let Some(Transfer { share: Some(share), begun, checked, due, .. }) = &mut self.transfer else { return Ok(()) };
-        let (now, received) = (Instant::now(), self.buffer.len());
+        let now = Instant::now();
+        let received = self.buffer.len();
         let is_slow = now <= checked.0 + CHECK_INTERVAL + MAX_CHECK_DELAY
             && Speed::Fast.unless_slow(received - checked.1, CHECK_INTERVAL) == Speed::Slow;
         // One retransmission must not cost a fast client its connection.
@@ -265,7 +267,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
 
     /// Makes space for the next `wanted` bytes.
     fn make_space(&mut self, wanted: usize) {
-        let (received, spare) = (self.buffer.len(), self.buffer.capacity() - self.buffer.len());
+        let received = self.buffer.len();
+        let spare = self.buffer.capacity() - self.buffer.len();
         const BUSY_EXTRA_BYTES: usize = BUSY_BUFFER_BYTES - READ_AHEAD_BYTES;
         if std::mem::take(&mut self.was_filled)
             && self.transfer.is_none()
@@ -428,7 +431,8 @@ mod tests {
     async fn pipelined_frames_get_a_larger_buffer_only_from_spare_memory() {
         let frame = [&15_000_i32.to_be_bytes()[..], &[7; 15_000]].concat();
         for (spare_bytes, has_read_ahead) in [(1 << 20, true), (0, false)] {
-            let (stream, pools) = (Cursor::new(frame.repeat(20)), FramePools::new(4 << 20, spare_bytes));
+            let stream = Cursor::new(frame.repeat(20));
+            let pools = FramePools::new(4 << 20, spare_bytes);
             let mut reader = FrameReader::new(stream, BytesMut::new(), 1 << 20, pools, Arc::default());
             let mut most_bytes = 0;
             for _ in 0..20 {

@@ -131,7 +131,8 @@ impl ResponseQueue {
     /// Waits until at most `bytes` of responses are unwritten, and at most as many are in memory. A buffer that is
     /// almost written still holds all its memory.
     pub(super) async fn wait_until_below(&self, bytes: usize) {
-        let (unwritten, in_memory) = (&self.backlog.bytes, &self.backlog.usage.responses);
+        let unwritten = &self.backlog.bytes;
+        let in_memory = &self.backlog.usage.responses;
         while unwritten.load(Ordering::Relaxed) > bytes || in_memory.load(Ordering::Relaxed) > bytes {
             self.backlog.shrank.notified().await;
         }

@@ -119,7 +119,8 @@ async fn a_session_returns_the_partitions_that_changed_and_counts_all() {
 #[tokio::test]
 async fn a_wait_for_min_bytes_reads_each_byte_at_most_twice() {
     let (broker, mut consumer) = start(1, &[]).await;
-    let (partition, batch) = (partition(&broker, 0), batch(&["a"]));
+    let partition = partition(&broker, 0);
+    let batch = batch(&["a"]);
     let (polled, ()) = tokio::join!(consumer.poll(50 * batch.len()), async {
         for _ in 0..50 {
             pause().await;
@@ -135,7 +136,8 @@ async fn a_wait_for_min_bytes_reads_each_byte_at_most_twice() {
 #[tokio::test]
 async fn a_roll_ends_a_wait_for_min_bytes() {
     let (broker, mut consumer) = start(1, &[("log.segment.bytes", "1048576")]).await;
-    let (partition, batch) = (partition(&broker, 0), batch(&[&"a".repeat(530_000)]));
+    let partition = partition(&broker, 0);
+    let batch = batch(&[&"a".repeat(530_000)]);
     append(&partition, &batch).await;
     let mut waiting = request(consumer.offsets.iter());
     (waiting.min_bytes, waiting.max_wait_ms, waiting.max_bytes) = (2 << 20, i32::MAX, 4 << 20);
@@ -153,7 +155,8 @@ async fn a_roll_ends_a_wait_for_min_bytes() {
 async fn an_overtaken_request_takes_no_change_from_its_successor() {
     let (broker, mut first) = start(2, &[]).await;
     first.poll(0).await;
-    let (mut waiting, marker) = (request([].into_iter()), partition(&broker, 0));
+    let mut waiting = request([].into_iter());
+    let marker = partition(&broker, 0);
     (waiting.session_id, waiting.session_epoch) = first.session;
     (waiting.min_bytes, waiting.max_wait_ms) = (1 << 20, i32::MAX);
     append(&marker, &batch(&["a"])).await;
@@ -195,7 +198,8 @@ async fn a_full_response_searches_few_further_partitions() {
     for index in 0..100 {
         append(&partition(&broker, index), &batch(&[&"a".repeat(10_000)])).await;
     }
-    let (mut request, before) = (request(consumer.offsets.iter()), read_calls());
+    let mut request = request(consumer.offsets.iter());
+    let before = read_calls();
     request.max_bytes = 15_000;
     let fetched = by_index(consumer.connection.call(12, &request).await.expect("an answer"));
     let calls = read_calls() - before;
@@ -218,7 +222,8 @@ async fn records_from_before_a_restart_are_not_limited_by_the_memory_share() {
 
 #[tokio::test]
 async fn a_cold_backlog_does_not_hold_up_new_records() {
-    let ((broker, _), large) = (start(21, &[]).await, batch(&[&"a".repeat(1_000_000)]));
+    let (broker, _) = start(21, &[]).await;
+    let large = batch(&[&"a".repeat(1_000_000)]);
     for index in 0..20 {
         append(&partition(&broker, index), &large).await;
     }
@@ -252,7 +257,8 @@ async fn a_session_agrees_with_a_full_read_after_any_changes() {
     let (broker, mut consumer) = start(PARTITIONS, &[authorizer, ("allow.everyone.if.no.acl.found", "true")]).await;
     let steps = proptest::collection::vec((0..100, 0..PARTITIONS), 2000);
     let steps = steps.new_tree(&mut TestRunner::deterministic()).unwrap().current();
-    let (mut known, mut open) = (BTreeMap::new(), BTreeMap::new());
+    let mut known = BTreeMap::new();
+    let mut open = BTreeMap::new();
     for (step, (action, index)) in steps.into_iter().enumerate() {
         let mut check = async |consumer: &mut Consumer| check(consumer, &mut known, step).await;
         let partition = partition(&broker, index);

@@ -155,7 +155,8 @@ async fn offsets_commit_with_their_transaction_and_only_for_a_member() {
         fixture.commit(producer, "two").await;
         assert_reads(&mut consumer, &["two"]).await;
 
-        let (offsets, group) = (consumer.positions(), consumer.group_metadata().expect("a member"));
+        let offsets = consumer.positions();
+        let group = consumer.group_metadata().expect("a member");
         consumer.close().await.expect("closed");
         assert!(matches!(producer.send_offsets(offsets, &group).await, Err(TransactionError::Abortable(_))));
         producer.abort().await.expect("aborted");

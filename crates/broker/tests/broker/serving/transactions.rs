@@ -38,7 +38,8 @@ fn init_request(transaction_timeout_ms: i32) -> InitProducerIdRequest {
 
 impl Producer {
     async fn init(broker: &TestBroker, timeout_ms: i32) -> Self {
-        let (mut connection, deadline) = (broker.connect().await, Instant::now() + TIMEOUT);
+        let mut connection = broker.connect().await;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             connection.call(3, &find_coordinator()).await.expect("an answer");
             let response = connection.call(4, &init_request(timeout_ms)).await.expect("an answer");
@@ -78,7 +79,8 @@ impl Producer {
     }
 
     async fn end(&mut self, version: i16, committed: bool) -> String {
-        let (producer_id, producer_epoch) = (self.id, self.epoch);
+        let producer_id = self.id;
+        let producer_epoch = self.epoch;
         let request = make!(EndTxnRequest { transactional_id: "tx".into(), producer_id, producer_epoch, committed });
         let response = self.connection.call(version, &request).await.expect("an answer");
         self.epoch = self.epoch.max(response.producer_epoch);

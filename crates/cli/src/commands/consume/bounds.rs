@@ -26,7 +26,8 @@ pub async fn look_up(
     timer: &mut ProgressTimer<'_>,
     console: &mut Console<'_>,
 ) -> anyhow::Result<BTreeMap<TopicPartition, Range>> {
-    let (from, until) = (arguments.from, arguments.until);
+    let from = arguments.from;
+    let until = arguments.until;
     let endless =
         |start| Range { start, start_time: time(from), end: None, end_time: until.and_then(time), is_cut_short: false };
     // This needs no lookup, so it starts even if some partitions have no leader.

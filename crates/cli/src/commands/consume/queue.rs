@@ -59,7 +59,8 @@ async fn show(
     mut timer: ProgressTimer<'_>,
     console: &mut Console<'_>,
 ) -> Outcome {
-    let (output, mut decoder) = (arguments.output(console), Decoder::new(arguments));
+    let output = arguments.output(console);
+    let mut decoder = Decoder::new(arguments);
     let mut remaining = arguments.max.and_then(|max| max.try_into().ok()).unwrap_or(usize::MAX);
     while remaining > 0 {
         for failure in consumer.commit().await.err().into_iter().flat_map(|error| error.failures) {

@@ -49,7 +49,8 @@ mod tests {
 
     #[test]
     fn times_select_consecutive_records() {
-        let (start_time, end_time) = (Some(TimestampMs(20)), Some(TimestampMs(40)));
+        let start_time = Some(TimestampMs(20));
+        let end_time = Some(TimestampMs(40));
         let mut range =
             Range { start: Start::Earliest, start_time, end: Some(Offset(9)), end_time, is_cut_short: false };
         let verdicts = (0..).zip([10, 20, 5, 39, 40, 30, 50]);

@@ -141,7 +141,8 @@ impl<'a> Decoder<'a> {
         part: Part,
         console: &mut Console<'_>,
     ) -> anyhow::Result<Option<Decoded>> {
-        let (is_demanded, is_searched) = (self.arguments.schemas.decode, self.is_searched(part));
+        let is_demanded = self.arguments.schemas.decode;
+        let is_searched = self.is_searched(part);
         let found = match schema_id(record, part) {
             Some(_) => self.find_registry(is_demanded || is_searched).await,
             None => Ok(()),

@@ -56,7 +56,8 @@ impl Template {
         if ["json", "yaml", "table"].contains(&text) {
             return Err(format!("use --output {text}"));
         }
-        let (mut parts, mut rest) = (vec![], text);
+        let mut parts = vec![];
+        let mut rest = text;
         while let Some(position) = rest.find(['%', '\\']) {
             parts.extend(rest[..position].bytes().map(Part::Byte));
             let is_placeholder = rest[position..].starts_with('%');

@@ -104,11 +104,13 @@ pub fn draw(grid: Grid, series: &[Series], limit: usize, zone: &TimeZone) -> Str
         for line in &lines {
             let max_at = line.max_column().map_or_else(|| "-".to_owned(), |column| axis.instant(column));
             let last = line.last().map_or_else(|| "-".to_owned(), |value| line.amount(value));
-            let (min, max) = (line.amount(line.min), line.amount(line.max));
+            let min = line.amount(line.min);
+            let max = line.amount(line.max);
             text.push(row(&line.bars(), [&min, &max, &max_at, &last], &name(line.series)));
         }
         if let Some(highest) = omitted.iter().max_by(|one, other| one.max.total_cmp(&other.max)) {
-            let (count, max) = (omitted.len(), highest.amount(highest.max));
+            let count = omitted.len();
+            let max = highest.amount(highest.max);
             text.push(format!("  and {count} more, up to {max}; --limit shows them"));
         }
     }

@@ -51,7 +51,8 @@ pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
         max_stall: Duration::from_secs(arguments.wait.into()),
         leaves_behind: arguments.leave_behind.iter().copied().collect(),
     };
-    let (mirror, mut shown) = (&arguments.mirror, String::new());
+    let mirror = &arguments.mirror;
+    let mut shown = String::new();
     let mut admin = mirror.admin(console).await?;
     let mut on_wait = |waiting: &str| {
         if std::mem::replace(&mut shown, waiting.to_owned()) != waiting {
@@ -72,7 +73,8 @@ pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
     let promoted = plan.complete(&mut admin).await?;
     let mut warnings = promoted.warnings.iter().filter(|warning| arguments.force || !plan.warnings.contains(*warning));
     warnings.try_for_each(|warning| console.complain(format_args!("warning: {warning}")))?;
-    let (topics, groups) = (plan.topics.len(), promoted.groups.len());
+    let topics = plan.topics.len();
+    let groups = promoted.groups.len();
     console.complain(format_args!("{topics} topic(s) are now writable, with the last offsets of {groups} group(s)"))?;
     mirror.common.show(&end_offsets(&admin.status().await?, &promoted.partitions), console)
 }

@@ -24,7 +24,8 @@ pub struct Arguments {
 }
 
 pub async fn run(Arguments { topics, selection, mirror }: Arguments, console: &mut Console<'_>) -> Outcome {
-    let (mut admin, mut progress) = (mirror.admin(console).await?, Progress::new("partitions compared", 0));
+    let mut admin = mirror.admin(console).await?;
+    let mut progress = Progress::new("partitions compared", 0);
     let show = |left: usize| _ = progress.show_left(left as u64, console);
     let comparison = compare(&mut admin, &topics, mirror.common.limit(), show).await?;
     progress.finish(console)?;

@@ -88,7 +88,8 @@ fn headers(json: &Json, encodings: &Json) -> anyhow::Result<Vec<RecordHeader>> {
     if *json == Json::Null {
         return Ok(vec![]);
     }
-    let (pairs, encodings) = (json.as_array().context(SHAPE)?, encodings.as_array().unwrap_or_default());
+    let pairs = json.as_array().context(SHAPE)?;
+    let encodings = encodings.as_array().unwrap_or_default();
     // After an edit of the headers alone, it is unknown which of them were binary.
     let encodings = if encodings.len() == pairs.len() || pairs.is_empty() {
         encodings

@@ -91,7 +91,8 @@ impl<'a> Target<'a> {
 
     /// The records do not show whether their source has further, empty partitions.
     pub fn note(&self) -> Option<String> {
-        let (topic, count) = (&self.arguments.topic, self.partitions);
+        let topic = &self.arguments.topic;
+        let count = self.partitions;
         (self.is_new && self.has_placed_keys).then(|| {
             format!(
                 "created {topic} with {count} partition(s). Keys keep their partition in later writes only if the \
@@ -189,7 +190,8 @@ impl Limits {
 
     /// The producer splits a batch that is too large, so a record only has to fit into a batch of its own.
     fn check_size(&self, record: &ProducerRecord, config: &ProducerConfig) -> Outcome {
-        let (key, value) = (record.key.as_deref(), record.value.as_deref());
+        let key = record.key.as_deref();
+        let value = record.value.as_deref();
         let headers = Vec::from_iter(record.headers.iter().map(|header| (&header.key[..], header.value.as_deref())));
         let bound = BatchBuilder::record_size_bound(key, value, &headers);
         if let Some(limit) = self.max_message_bytes.filter(|limit| *limit < HEADER_SIZE + bound) {

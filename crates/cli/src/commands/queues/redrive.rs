@@ -55,7 +55,8 @@ pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
     let Arguments { queue: Queue { common, name }, dry_run, dead_letter_topic, skip, to, from, until, rate, .. } =
         arguments;
     let Arguments { skip_failed: skips_failed, allowed_topics, allow_compacted: allows_compacted, .. } = arguments;
-    let (admin, mut settings) = (common.admin(console).await?, common.client_settings(&[])?);
+    let admin = common.admin(console).await?;
+    let mut settings = common.client_settings(&[])?;
     let clients = Clients { security: Security::from_settings(&mut settings)?, settings, limit: common.limit() };
     let request = Request {
         queue: name,

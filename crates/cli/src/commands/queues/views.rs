@@ -21,7 +21,8 @@ const COUNTS: [&str; 8] =
 pub async fn list(common: &Listing, console: &mut Console<'_>) -> Outcome {
     let mut admin = common.admin(console).await?;
     let groups = Probe::new(&mut admin, "list queues").await?.watch(admin.list_share_groups()).await?;
-    let (mut report, mut failures) = (with_counts(&["queue", "topics", "members", "lag"]), Failures::to("describe"));
+    let mut report = with_counts(&["queue", "topics", "members", "lag"]);
+    let mut failures = Failures::to("describe");
     let mut known = Box::pin(overview::queues(&mut admin)).await.unwrap_or_default();
     for name in groups.iter().map(|group| group.group_id.as_str()) {
         let (members, offsets) = match known.remove(name) {
@@ -45,8 +46,8 @@ pub async fn list(common: &Listing, console: &mut Console<'_>) -> Outcome {
 pub async fn describe(queue: &View, console: &mut Console<'_>) -> Outcome {
     let mut admin = queue.common.admin(console).await?;
     let offsets = queues::offsets(&mut admin, &queue.name).await?;
-    let (mut report, mut failures) =
-        (with_counts(&["topic", "partition", "start_offset", "lag"]), Failures::to("describe"));
+    let mut report = with_counts(&["topic", "partition", "start_offset", "lag"]);
+    let mut failures = Failures::to("describe");
     for ((topic, index), found) in &offsets.partitions {
         report.push(row(
             [json!(topic), json!(index), json!(found.start_offset), json!(found.lag)],

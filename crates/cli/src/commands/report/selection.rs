@@ -148,7 +148,8 @@ impl Condition {
             _ => self.rank(report, column).with_context(|| format!("cannot compare {name} with {:?}", self.operand))?,
         };
         indexes.retain(|index| {
-            let (row, value) = (&report.rows[*index], &report.rows[*index][column]);
+            let row = &report.rows[*index];
+            let value = &report.rows[*index][column];
             // A list equals each of its items, so that `replicas=3` finds the partitions of a broker.
             let items = || std::iter::once(value).chain(value.as_array().into_iter().flatten());
             let is_equal = || {

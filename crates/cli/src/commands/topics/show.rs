@@ -31,7 +31,8 @@ pub struct Arguments {
 }
 
 pub async fn run(Arguments { topic, common }: Arguments, console: &mut Console<'_>) -> Outcome {
-    let (mut admin, mut failures) = (common.admin(console).await?, Failures::to("show"));
+    let mut admin = common.admin(console).await?;
+    let mut failures = Failures::to("show");
     let found = find_topics(&mut admin, std::slice::from_ref(&topic), &mut failures).await?;
     let Some(described) = found.first() else { return failures.finish() };
     let (configs, configs_outcome) = match Entity::topic(&topic).summarize(&mut admin).await {

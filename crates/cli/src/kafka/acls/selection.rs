@@ -129,7 +129,8 @@ impl Pattern {
     pub fn binding(&self, entry: &Entry) -> Option<AclBinding> {
         let PatternFilter::Only(pattern_type) = self.pattern_type else { return None };
         let Entry { principal, host, operation, permission } = entry.clone();
-        let (resource_type, resource_name) = (self.resource_type, self.name.clone());
+        let resource_type = self.resource_type;
+        let resource_name = self.name.clone();
         Some(AclBinding { resource_type, pattern_type, resource_name, principal, host, operation, permission })
     }
 }
@@ -143,8 +144,9 @@ impl Entry {
 
 impl fmt::Display for Pattern {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (resource_type, name, pattern_type) =
-            (self.resource_type, &self.name, pattern_type_name(self.pattern_type));
+        let resource_type = self.resource_type;
+        let name = &self.name;
+        let pattern_type = pattern_type_name(self.pattern_type);
         write!(formatter, "ResourcePattern(resourceType={resource_type}, name={name}, patternType={pattern_type})")
     }
 }

@@ -77,7 +77,8 @@ pub fn check(options: &Options) -> Result<Entity, Failure> {
     let by_option = |known: &[(&'static str, &'static str)]| {
         known.iter().copied().filter(|(name, _)| options.has(name)).collect::<Vec<_>>()
     };
-    let (named, defaults) = (by_option(ENTITY_OPTIONS), by_option(DEFAULT_OPTIONS));
+    let named = by_option(ENTITY_OPTIONS);
+    let defaults = by_option(DEFAULT_OPTIONS);
     let mut kinds: Vec<String> = options.values("entity-type").map(str::to_owned).collect();
     kinds.extend(named.iter().chain(&defaults).map(|(_, kind)| (*kind).to_owned()));
     let repeated = names::repeated(&kinds);

@@ -106,7 +106,8 @@ fn assignment(partitions: &[Partition]) -> String {
 pub fn state(name: &str, group: &Group, is_verbose: bool) -> String {
     let BrokerAddress { id, host, port } = &group.coordinator;
     let coordinator = format!("{host}:{port}  ({id})");
-    let (group_width, coordinator_width) = (name.len().max(15), coordinator.len().max(25));
+    let group_width = name.len().max(15);
+    let coordinator_width = coordinator.len().max(25);
     let assignor = if group.assignor.is_empty() { "-" } else { &group.assignor };
     let mut text = String::new();
     let mut row = |group: &str, coordinator: &str, assignor: &str, state: &str, epochs: [&str; 2], members: &str| {

@@ -21,7 +21,8 @@ const SNAPSHOT_CRC_END: usize = 6;
 const SNAPSHOT_HEADER_BYTES: usize = 10;
 
 pub fn print_offsets(path: &Path, dump: &mut Dump<'_>) -> Result<(), Failure> {
-    let (base, bytes) = (base_offset(path)?, read(path)?);
+    let base = base_offset(path)?;
+    let bytes = read(path)?;
     let segment = Segment::open(&path.with_extension("log"))?;
     let entries = offset_entries(&bytes, base);
     let Some((last_offset, _)) = entries.last() else { return Ok(writeln!(dump.out, "{} is empty.", path.display())?) };
@@ -41,7 +42,8 @@ pub fn print_offsets(path: &Path, dump: &mut Dump<'_>) -> Result<(), Failure> {
 }
 
 pub fn print_times(path: &Path, dump: &mut Dump<'_>) -> Result<(), Failure> {
-    let (base, bytes) = (base_offset(path)?, read(path)?);
+    let base = base_offset(path)?;
+    let bytes = read(path)?;
     let segment = Segment::open(&path.with_extension("log"))?;
     let positions = offset_entries(&read(&path.with_extension("index"))?, base);
     let all =
@@ -83,8 +85,11 @@ pub fn print_times(path: &Path, dump: &mut Dump<'_>) -> Result<(), Failure> {
 
 pub fn print_aborted_transactions(path: &Path, dump: &mut Dump<'_>) -> Result<(), Failure> {
     for mut entry in entries::<ABORTED_ENTRY_BYTES>(&read(path)?) {
-        let (version, producer) = (entry.get_i16(), entry.get_i64());
-        let (first, last, stable) = (entry.get_i64(), entry.get_i64(), entry.get_i64());
+        let version = entry.get_i16();
+        let producer = entry.get_i64();
+        let first = entry.get_i64();
+        let last = entry.get_i64();
+        let stable = entry.get_i64();
         writeln!(
             dump.out,
             "version: {version} producerId: {producer} firstOffset: {first} lastOffset: {last} lastStableOffset: {stable}"
@@ -102,9 +107,14 @@ pub fn print_producers(path: &Path, dump: &mut Dump<'_>) -> Result<(), Failure> 
         return Ok(dump.complain(format_args!("Snapshot is torn or corrupt: {}", path.display()))?);
     };
     for mut entry in entries::<PRODUCER_ENTRY_BYTES>(body) {
-        let (producer, epoch, last_sequence) = (entry.get_i64(), entry.get_i16(), entry.get_i32());
-        let (last_offset, delta, timestamp) = (entry.get_i64(), entry.get_i32(), entry.get_i64());
-        let (coordinator_epoch, open) = (entry.get_i32(), optional(Some(entry.get_i64()).filter(|first| *first >= 0)));
+        let producer = entry.get_i64();
+        let epoch = entry.get_i16();
+        let last_sequence = entry.get_i32();
+        let last_offset = entry.get_i64();
+        let delta = entry.get_i32();
+        let timestamp = entry.get_i64();
+        let coordinator_epoch = entry.get_i32();
+        let open = optional(Some(entry.get_i64()).filter(|first| *first >= 0));
         write!(
             dump.out,
             "producerId: {producer} producerEpoch: {epoch} coordinatorEpoch: {coordinator_epoch} \

@@ -50,7 +50,8 @@ pub fn print(path: &Path, dump: &mut Dump<'_>) -> Result<(), Failure> {
     writeln!(dump.out, "Log starting offset: {}", base_offset(path)?)?;
     let mut segment = Segment::open(path)?;
     segment.size = segment.size.min(dump.max_bytes.unwrap_or(u64::MAX));
-    let (mut position, mut previous) = (0, None::<i64>);
+    let mut position = 0;
+    let mut previous = None::<i64>;
     while let Some(header) = segment.header_at(position)? {
         let bytes = segment.read(position, header.size())?;
         let is_valid = BatchView { header, position: 0, bytes: &bytes }.verify_crc().is_ok();

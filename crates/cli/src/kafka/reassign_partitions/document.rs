@@ -108,7 +108,9 @@ pub fn format(replicas: &BTreeMap<Partition, Vec<i32>>, directories: &BTreeMap<R
             directories.get(&replica).map_or(ANY, String::as_str)
         };
         let directories: Vec<&str> = replicas.iter().map(directory).collect();
-        let (topic, replicas, directories) = (json!(topic), json!(replicas), json!(directories));
+        let topic = json!(topic);
+        let replicas = json!(replicas);
+        let directories = json!(directories);
         format!("{{\"topic\":{topic},\"partition\":{partition},\"replicas\":{replicas},\"log_dirs\":{directories}}}")
     };
     let partitions = replicas.iter().map(partition).collect::<Vec<_>>().join(",");

@@ -57,7 +57,8 @@ pub fn state(group: &DescribedGroup, coordinator: &BrokerAddress, is_verbose: bo
 pub fn members(group: &DescribedGroup, is_verbose: bool) -> String {
     let mut rows = Vec::new();
     for member in &group.members {
-        let (mut count, mut topics) = (0, Vec::new());
+        let mut count = 0;
+        let mut topics = Vec::new();
         for mut topic in member.assignment.topic_partitions.iter().filter(|it| !it.partitions.is_empty()).cloned() {
             topic.partitions.sort_unstable();
             count += topic.partitions.len();

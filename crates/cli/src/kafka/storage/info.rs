@@ -13,7 +13,9 @@ use crate::properties;
 type Metadata = BTreeMap<String, String>;
 
 pub(super) fn run(settings: &BTreeMap<String, String>, console: &mut Console<'_>) -> Result<u8, Failure> {
-    let (mut found, mut problems, mut first) = (Vec::new(), Vec::new(), None::<Metadata>);
+    let mut found = Vec::new();
+    let mut problems = Vec::new();
+    let mut first = None::<Metadata>;
     for directory in formatted::directories(settings) {
         let shown = directory.display();
         match fs::metadata(&directory) {

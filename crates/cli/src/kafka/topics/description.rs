@@ -144,7 +144,8 @@ fn describe_partition(text: &mut String, topic: &str, partition: &Partition, mov
         join(&partition.isr_nodes)
     );
     if let Some(moving) = moving {
-        let (adding, removing) = (join(&moving.adding_replicas), join(&moving.removing_replicas));
+        let adding = join(&moving.adding_replicas);
+        let removing = join(&moving.removing_replicas);
         let _ = write!(text, "\tAdding Replicas: {adding}\tRemoving Replicas: {removing}");
     }
     let eligible = |brokers: &Option<Vec<i32>>| brokers.as_ref().map_or_else(|| "N/A".to_owned(), |ids| join(ids));

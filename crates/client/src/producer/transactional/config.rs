@@ -42,7 +42,8 @@ impl TransactionConfig {
     pub fn from_settings(settings: &mut Settings) -> Result<Option<Self>, SettingError> {
         let Some(id) = settings.take("transactional.id") else { return Ok(None) };
         if id.is_empty() {
-            let (name, problem) = ("transactional.id".to_owned(), "String must be non-empty".to_owned());
+            let name = "transactional.id".to_owned();
+            let problem = "String must be non-empty".to_owned();
             return Err(SettingError::Invalid { name, value: id, problem });
         }
         let timeout = Duration::from_millis(settings.number("transaction.timeout.ms", DEFAULT_TIMEOUT_MS, 1)?);

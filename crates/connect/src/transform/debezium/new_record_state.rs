@@ -91,8 +91,8 @@ impl ExtractNewRecordState {
         let config = &arguments.config;
         let (deletes, keeps_tombstones) = modes(config)?;
         let headers = Reference::list(config, "add.headers")?;
-        let (includes_key, only_optional) =
-            (config.flag("drop.fields.from.key")?, config.flag("drop.fields.keep.schema.compatible")?);
+        let includes_key = config.flag("drop.fields.from.key")?;
+        let only_optional = config.flag("drop.fields.keep.schema.compatible")?;
         let dropped = |header: &str| DroppedFields { header: header.to_owned(), includes_key, only_optional };
         Ok(Box::new(Self {
             target: arguments.target,

@@ -86,7 +86,9 @@ pub(super) fn assign(round: Round) -> Plan {
     let has_lost_member = previous.len() < latest.member_count || latest.delay_ms.is_some();
 
     let mut loads: Loads<'_> = members.keys().map(|member| (member.as_str(), Vec::new())).collect();
-    let (mut revoked, mut lost, mut free) = (Vec::new(), Vec::new(), Vec::new());
+    let mut revoked = Vec::new();
+    let mut lost = Vec::new();
+    let mut free = Vec::new();
     for (connector, created_at) in &connectors {
         let runner = members.iter().find(|(_, it)| it.running.contains(connector)).map(|(id, _)| id.as_str());
         let current = previous.iter().filter(|(_, it)| it.generation == latest.generation);
@@ -197,8 +199,11 @@ mod tests {
             }
             let Some(leader) = self.members.keys().next().cloned() else { return String::new() };
             self.generation += 1;
-            let (generation, members, connectors) = (self.generation, self.members.clone(), self.connectors.clone());
-            let (config_topic, config_offset) = (String::new(), generation.into());
+            let generation = self.generation;
+            let members = self.members.clone();
+            let connectors = self.connectors.clone();
+            let config_topic = String::new();
+            let config_offset = generation.into();
             let plan =
                 assign(Round { generation, leader, config_topic, members, connectors, config_offset, max_delay_ms: 9 });
             for (id, member) in &mut self.members {

@@ -108,14 +108,16 @@ impl ConfigImage {
             let (name, number) = task.rsplit_once('-')?;
             self.uncommitted_tasks.entry(name.to_owned()).or_default().insert(number.parse().ok()?);
         } else if let Some(name) = key.strip_prefix("commit-") {
-            let (count, written) = (u32::deserialize(&value["tasks"]).ok()?, self.uncommitted_tasks.remove(name));
+            let count = u32::deserialize(&value["tasks"]).ok()?;
+            let written = self.uncommitted_tasks.remove(name);
             if let Some(connector) = self.connectors.get_mut(name) {
                 // Compaction can have removed task records.
                 let is_complete = (0..count).all(|task| written.as_ref().is_some_and(|tasks| tasks.contains(&task)));
                 connector.committed_tasks = is_complete.then_some(count);
             }
         } else if let Some(name) = key.strip_prefix("tasks-fencing-") {
-            let (mut new, old) = (Fencing::deserialize(value).ok()?, self.fencing(name));
+            let mut new = Fencing::deserialize(value).ok()?;
+            let old = self.fencing(name);
             // A claim that has lost a race does not lower the epoch.
             if let Some((new, old)) = new.claim.as_mut().zip(old.claim).filter(|(new, old)| new.ids == old.ids) {
                 new.epoch = new.epoch.max(old.epoch);

@@ -105,7 +105,8 @@ impl Leader {
     }
 
     pub(super) async fn run(&self) {
-        let (mut reported, mut generations) = (String::new(), self.topics.generation.subscribe());
+        let mut reported = String::new();
+        let mut generations = self.topics.generation.subscribe();
         loop {
             let _ = timeout(REPAIR_INTERVAL, generations.changed()).await;
             let problem = self.repair().await.err().map(|error| format!("{error:#}")).unwrap_or_default();
@@ -225,8 +226,8 @@ impl Leader {
     }
 
     async fn wait_for_status(&self, is_done: impl Fn(&StatusImage) -> bool) {
-        let (limit, mut changes) =
-            (APPLY_TIMEOUT + self.shared.config.shutdown_timeout, self.topics.statuses.changes());
+        let limit = APPLY_TIMEOUT + self.shared.config.shutdown_timeout;
+        let mut changes = self.topics.statuses.changes();
         let _ = timeout(limit, changes.wait_for(|tail| is_done(&tail.image))).await;
     }
 }

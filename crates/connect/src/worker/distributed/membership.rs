@@ -87,8 +87,11 @@ impl Member {
     }
 
     async fn stay(&self) -> anyhow::Error {
-        let (group_id, session_timeout) = (&self.topics.group_id, self.topics.group.session_timeout);
-        let (mut must_join, mut refused_since, mut reported) = (true, None, String::new());
+        let group_id = &self.topics.group_id;
+        let session_timeout = self.topics.group.session_timeout;
+        let mut must_join = true;
+        let mut refused_since = None;
+        let mut reported = String::new();
         loop {
             let error = self.serve_coordinator(&mut must_join).await;
             if error.is::<OtherGroup>() {
@@ -169,7 +172,8 @@ impl Member {
         let Generation { assignment, delay_end, .. } = &**generation;
         let is_revoked = |connector: &String| assignment.revoked.contains(connector);
         let has_revocations = !assignment.revoked.is_empty();
-        let (mut configs, mut runners) = (self.topics.configs.changes(), self.runners.changes());
+        let mut configs = self.topics.configs.changes();
+        let mut runners = self.runners.changes();
         Ok(tokio::select! {
             () = sleep(self.topics.group.heartbeat_interval) => false,
             _ = configs.wait_for(|tail| generation.is_outdated(&tail.image)).map(drop) => true,
@@ -198,7 +202,8 @@ impl Member {
             generation_id,
             member_id: self.member_id.lock().as_str().into(),
         });
-        let (sent_at, session_timeout) = (Instant::now(), self.topics.group.session_timeout);
+        let sent_at = Instant::now();
+        let session_timeout = self.topics.group.session_timeout;
         let response = timeout(session_timeout / 2, connection.call_negotiated(HEARTBEAT_VERSION, &request)).await;
         let is_current = is_stable(response.map_err(|_| ClientError::TimedOut)??.error_code)?;
         self.lease.send_replace(sent_at + session_timeout);
@@ -245,7 +250,8 @@ impl Member {
         }
         let assignment: Assignment = vltava_json::from_slice(&synced.assignment).context("invalid assignment")?;
         if assignment.config_topic != self.topics.configs.topic {
-            let (group, theirs) = (self.topics.group_id.clone(), assignment.config_topic);
+            let group = self.topics.group_id.clone();
+            let theirs = assignment.config_topic;
             return Err(OtherGroup { group, theirs, own: self.topics.configs.topic.clone() }.into());
         }
         tracing::info!(
@@ -291,7 +297,8 @@ impl Member {
         let own = &self.topics.configs.topic;
         let is_established = |member: &&Subscription| member.previous.is_some() && member.config_topic != *own;
         if let Some(other) = members.values().find(is_established).filter(|_| self.last.lock().is_none()) {
-            let (group, theirs) = (self.topics.group_id.clone(), other.config_topic.clone());
+            let group = self.topics.group_id.clone();
+            let theirs = other.config_topic.clone();
             return Err(OtherGroup { group, theirs, own: own.clone() }.into());
         }
         // If the leader is still behind afterwards, it starts another rebalance once it has caught up.
@@ -332,7 +339,8 @@ impl Member {
     }
 
     async fn connect(&self, address: &str) -> anyhow::Result<Connection> {
-        let (clients, group) = (&self.topics.clients, &self.topics.group);
+        let clients = &self.topics.clients;
+        let group = &self.topics.group;
         let options =
             Options { timeout: group.rebalance_timeout + group.session_timeout, ..clients.consumer.connection.clone() };
         let connecting = Connection::connect_with_security(address, options, &clients.consumer_security);

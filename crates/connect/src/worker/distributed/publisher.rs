@@ -128,8 +128,9 @@ impl Publisher {
     }
 
     fn state(&self, state: &str) -> State {
-        let (state, worker_id, version) =
-            (state.to_owned(), self.worker_id.clone(), env!("CARGO_PKG_VERSION").to_owned());
+        let state = state.to_owned();
+        let worker_id = self.worker_id.clone();
+        let version = env!("CARGO_PKG_VERSION").to_owned();
         State { state, trace: None, worker_id, generation: self.generation, version: Some(version), details: None }
     }
 }

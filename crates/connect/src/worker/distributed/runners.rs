@@ -45,12 +45,14 @@ impl Runners {
 
     /// Starts a runner for each connector that needs one.
     pub(super) async fn run(self: &Arc<Self>) {
-        let (mut configs, mut generations) = (self.topics.configs.changes(), self.topics.generation.subscribe());
+        let mut configs = self.topics.configs.changes();
+        let mut generations = self.topics.generation.subscribe();
         let mut runners = self.changes();
         loop {
             let names: Vec<_> = self.topics.configs.with(|image| image.connectors.keys().cloned().collect());
             for name in names.into_iter().filter(|name| self.get(name).is_none() && self.wanted(name).is_some()) {
-                let (runners, runner) = (Arc::clone(self), self.new_runner(&name));
+                let runners = Arc::clone(self);
+                let runner = self.new_runner(&name);
                 self.running.send_modify(|running| _ = running.insert(name.clone(), Arc::clone(&runner)));
                 task::spawn(async move {
                     runners.follow(&name, &runner).await;
@@ -87,9 +89,11 @@ impl Runners {
 
     /// Applies each change to a connector, until it is deleted or no longer assigned here.
     async fn follow(&self, name: &str, runner: &Runner) {
-        let (mut configs, mut generations) = (self.topics.configs.changes(), self.topics.generation.subscribe());
+        let mut configs = self.topics.configs.changes();
+        let mut generations = self.topics.generation.subscribe();
         let mut is_stopping = self.is_stopping.subscribe();
-        let (mut current, mut supervisor): (Option<Connector>, Option<Supervisor>) = (None, None);
+        let mut current: Option<Connector> = None;
+        let mut supervisor: Option<Supervisor> = None;
         while let Some(wanted) = self.wanted(name) {
             let is_reconfigured = current.as_ref().is_none_or(|current| current.configured_at != wanted.configured_at);
             let must_restart = current.as_ref().is_none_or(|current| {

@@ -119,7 +119,8 @@ impl Topics {
 
     /// Returns once a topic is deleted. A write could create it again, empty and without compaction.
     pub(super) async fn deletion(&self) -> anyhow::Error {
-        let (mut admin, mut absences) = (None, [0; 3]);
+        let mut admin = None;
+        let mut absences = [0; 3];
         let names = self.group.topics().map(|topic| topic.name.clone());
         loop {
             sleep(DELETION_CHECK_INTERVAL).await;
@@ -154,7 +155,8 @@ impl Topics {
 
     /// Returns the offset of the last record, if the broker has told it.
     pub(in crate::worker) async fn write(&self, records: Vec<ProducerRecord>) -> anyhow::Result<Option<i64>> {
-        let (mut acknowledgements, mut last_offset) = (Vec::new(), None);
+        let mut acknowledgements = Vec::new();
+        let mut last_offset = None;
         for record in records {
             let failure = format!("cannot write to topic {}", record.topic);
             acknowledgements.push((self.producer.send(record).await.with_context(|| failure.clone())?, failure));

@@ -94,7 +94,8 @@ impl SinkTask<'_> {
         let is_copy = !copies.is_empty() && copies.values().all(|is_copy| *is_copy);
         let has_all_rows = marker.is_traceable || (is_copy && !marker.is_shared);
         let mut is_traceable = has_all_rows && (applied.is_some() || !known.lacks_history);
-        let (mut before, mut after) = (Ranges::new(), Ranges::new());
+        let mut before = Ranges::new();
+        let mut after = Ranges::new();
         for (partition, log_start) in &log_starts {
             let index = partition.partition;
             let first = applied.map_or(0, |applied| offset_in(&applied.cut, index));
@@ -152,7 +153,8 @@ impl SinkTask<'_> {
         while let Some(records) = scan.next().await? {
             for consumed in &records {
                 let Some(record) = self.convert_change(consumed).await? else { continue };
-                let (key, is_own) = (fingerprint(&consumed.key), writer.may_have_written(&record));
+                let key = fingerprint(&consumed.key);
+                let is_own = writer.may_have_written(&record);
                 if is_delete(&record) {
                     if is_own && consumed.key.is_some() && !self.repeats_delete(marker, record).await? {
                         rows.on_delete(key, consumed.partition);

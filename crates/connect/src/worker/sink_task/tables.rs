@@ -190,7 +190,8 @@ impl SinkTask<'_> {
         if removals.deletes.is_some() && removals.truncates.is_some() {
             return Ok(());
         }
-        let (durable, count) = (&mut self.copy.durable, self.copy.stored.copies.len());
+        let durable = &mut self.copy.durable;
+        let count = self.copy.stored.copies.len();
         sink.classify_tables(records, durable.is_new == Some(true), &mut durable.copies).await?;
         if durable.copies.len() != count {
             self.store_copy_state().await?;
@@ -249,7 +250,8 @@ impl SinkTask<'_> {
 
     /// Fails if `run` has captured rows, and the sink may have missed a change before it that no reread makes up for.
     async fn check_continuity(&mut self, partition: &TopicPartition, run: &[ConsumerRecord]) -> anyhow::Result<()> {
-        let (first, last) = (&run[0], &run[run.len() - 1]);
+        let first = &run[0];
+        let last = &run[run.len() - 1];
         if let Some(doubt) = self.find_doubt(partition, run).await?
             && let Ok(record) = self.convert(first).await
             && is_captured(&record)

@@ -297,7 +297,8 @@ impl Machine {
     /// Whether to report the offset with a batch, after each step.
     pub(crate) fn checkpoint(&mut self, has_records: bool) -> Option<Checkpoint> {
         self.reported.is_committed &= !has_records;
-        let (offset, reported) = (&self.ledger.offset, &self.reported);
+        let offset = &self.ledger.offset;
+        let reported = &self.reported;
         let is_covered = !matches!(self.phase, Phase::Snapshot { is_covered: false }) && self.rereads.first().is_none();
         let has_advanced = reported.progress != offset.progress;
         // Only Debezium's own offset says that its last change may have to be repeated.
@@ -315,7 +316,9 @@ impl Machine {
             false if has_records || gaps != reported.gaps || (has_changed && is_due()) => Checkpoint::Cover,
             false => return None,
         };
-        let (progress, revision, time_ms) = (offset.progress, self.ledger.revision, self.ledger.now_ms);
+        let progress = offset.progress;
+        let revision = self.ledger.revision;
+        let time_ms = self.ledger.now_ms;
         let is_committed = reported.is_committed || checkpoint == Checkpoint::Commit;
         self.reported = Reported { progress, revision, gaps, time_ms, needs_commit: false, is_committed };
         Some(checkpoint)
@@ -426,7 +429,8 @@ impl Machine {
         if self.catch_up(commit.lsn) {
             return Ok(Admission::Skip);
         }
-        let (has_record, progress) = (self.policy.reports_transactions, &mut self.ledger.offset.progress);
+        let has_record = self.policy.reports_transactions;
+        let progress = &mut self.ledger.offset.progress;
         let admission = self.transactions.on_begin(lsn, commit, has_record, progress);
         self.rereads = Rereads::new(matches!(admission, Ok(Admission::Replay { .. })));
         self.record_loss(admission)
@@ -599,7 +603,8 @@ impl Machine {
 
     /// `end` is `None` if the keys cannot be read, which is a gap.
     pub(crate) fn on_reread(&mut self, end: Option<ReadEnd>) {
-        let (table, offset) = (self.rereads.remove_first().expect("keys were pending"), &mut self.ledger.offset);
+        let table = self.rereads.remove_first().expect("keys were pending");
+        let offset = &mut self.ledger.offset;
         // It may have found a row that the snapshot has not read.
         if let Some(cursor) = &mut offset.cursor {
             cursor.streamed.insert(table);

@@ -170,7 +170,8 @@ impl History {
     }
 
     fn event(&mut self) {
-        let (name, kind) = (NAMES[self.below(3) as usize], self.below(if self.allows_losses { 112 } else { 100 }));
+        let name = NAMES[self.below(3) as usize];
+        let kind = self.below(if self.allows_losses { 112 } else { 100 });
         self.trace.push(format!("{kind} {name}"));
         self.database.invisible = None;
         // Every migration takes room in the log, as do other databases.
@@ -182,8 +183,10 @@ impl History {
             self.database.create(name);
             return;
         };
-        let (id, Database { publishes_all, has_toast_tables, .. }) = (self.database.new_id(), &self.database);
-        let (publishes_all, has_toast_tables) = (*publishes_all, *has_toast_tables);
+        let id = self.database.new_id();
+        let Database { publishes_all, has_toast_tables, .. } = &self.database;
+        let publishes_all = *publishes_all;
+        let has_toast_tables = *has_toast_tables;
         let found = self.database.tables.get_mut(&table).unwrap();
         match kind {
             0..50 => self.write(table),
@@ -253,7 +256,8 @@ impl History {
                     self.truncate(table);
                     self.write(table);
                 }
-                let (file, found) = (self.database.new_id(), self.database.tables.get_mut(&table).unwrap());
+                let file = self.database.new_id();
+                let found = self.database.tables.get_mut(&table).unwrap();
                 found.replace_files(file, false);
                 found.version = if has_toast_tables { file } else { found.version };
                 found.rows.pop_first();
@@ -285,8 +289,11 @@ impl History {
     fn write(&mut self, table: u32) {
         let mut effects = Vec::new();
         for _ in 0..=self.below(4) {
-            let (id, other, small, large, kind) =
-                (self.below(KEYS), self.below(KEYS), self.below(1000), self.below(1000), self.below(5));
+            let id = self.below(KEYS);
+            let other = self.below(KEYS);
+            let small = self.below(1000);
+            let large = self.below(1000);
+            let kind = self.below(5);
             let rows = &mut self.database.tables.get_mut(&table).unwrap().rows;
             let earlier = rows.remove(&id);
             let new = match (earlier, kind) {

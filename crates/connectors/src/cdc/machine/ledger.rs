@@ -96,7 +96,8 @@ impl Ledger {
         let restricted = survey.captured.iter().filter(|(_, table)| table.readability != Readability::Repeatable);
         self.restricted = restricted.map(|(id, table)| (*id, table.readability)).collect();
         let newcomers = self.offset.newcomers.keys().copied().collect();
-        let (sightings, signals) = (self.offset.sightings.clone(), self.offset.signals.len());
+        let sightings = self.offset.sightings.clone();
+        let signals = self.offset.signals.len();
         PendingSurvey { survey, newcomers, sightings, signals, truncated: BTreeSet::new() }
     }
 
@@ -167,7 +168,8 @@ impl Ledger {
     pub(crate) fn apply(&mut self, pending: PendingSurvey) {
         let PendingSurvey { survey, newcomers, sightings, signals, truncated } = pending;
         let earlier = self.offset.tables.clone().expect("a start adopts the tables");
-        let (earlier, cursor) = (earlier.get(), self.offset.cursor.clone());
+        let earlier = earlier.get();
+        let cursor = self.offset.cursor.clone();
         let is_read = |id| {
             cursor.as_ref().is_some_and(|cursor| cursor.precedes(id))
                 && survey.captured.get(&id).is_some_and(|table| table.readability != Readability::Excluded)
@@ -426,8 +428,8 @@ impl Ledger {
     fn select(&mut self, texts: &[String]) -> BTreeMap<u32, String> {
         let mut selected = BTreeMap::new();
         for text in texts {
-            let (selector, streamed) =
-                (Selector::new(text), self.offset.tables().into_iter().flat_map(Tables::streamed));
+            let selector = Selector::new(text);
+            let streamed = self.offset.tables().into_iter().flat_map(Tables::streamed);
             let matches: Vec<_> = streamed.filter(|(_, state)| selector.matches(&state.name)).collect();
             if matches.is_empty() {
                 let warning = format!("a signal names {text}, which matches no captured and published schema.table");

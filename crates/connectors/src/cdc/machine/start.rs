@@ -152,7 +152,8 @@ fn choose(stored: Option<Offset>, server: &Server, policy: Policy) -> Result<Dec
 
 /// The slot's position, if it can send everything after the offset.
 fn find_loss(stored: &Offset, server: &Server) -> Result<Lsn, Loss> {
-    let (end, shared_end) = (stored.progress.end, server.shared_end);
+    let end = stored.progress.end;
+    let shared_end = server.shared_end;
     if let Some(history) = stored.history.as_ref().filter(|history| history.database != server.history.database) {
         return Err(Loss::OtherDatabase { stored: history.database.clone(), found: server.history.database.clone() });
     }
@@ -220,12 +221,14 @@ impl Plan {
     /// A restored database may have written other transactions at positions that the offset has passed. A slot only
     /// holds confirmations of its own history, so the log is trusted up to the slot, and read again from there.
     fn continuing(mut offset: Offset, slot: Lsn) -> Self {
-        let (seen_end, progress) = (offset.progress.end, &mut offset.progress);
+        let seen_end = offset.progress.end;
+        let progress = &mut offset.progress;
         if progress.partial.is_none() {
             progress.end = progress.delivered.end.max(slot);
         }
         let unverified = progress.delivered.last.filter(|last| slot <= last.lsn);
-        let (is_taking_over, sent_end) = (offset.history.is_none(), offset.sent_end);
+        let is_taking_over = offset.history.is_none();
+        let sent_end = offset.sent_end;
         let moves_slot = offset.server_start_us.is_none();
         Self { is_taking_over, continues: true, moves_slot, unverified, seen_end, sent_end, ..Self::new(offset) }
     }

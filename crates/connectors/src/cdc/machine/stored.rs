@@ -127,8 +127,10 @@ pub(crate) fn decode_end(value: &Value) -> Result<Lsn, OffsetError> {
 }
 
 pub(crate) fn encode(offset: &Offset) -> Value {
-    let (Progress { end, time_us, partial, delivered }, cursor) = (offset.progress, offset.cursor.as_ref());
-    let (lsn, last) = (partial.map_or(end, |partial| partial.lsn), cursor.and_then(|cursor| cursor.last.as_ref()));
+    let Progress { end, time_us, partial, delivered } = offset.progress;
+    let cursor = offset.cursor.as_ref();
+    let lsn = partial.map_or(end, |partial| partial.lsn);
+    let last = cursor.and_then(|cursor| cursor.last.as_ref());
     let Offset { read_end, sent_end, server_start_us, .. } = *offset;
     let delivered = StoredDelivered { at: lsn.max(end), delivered, read_end, sent_end, server_start_us };
     let mut value = json!(Stored {
@@ -171,7 +173,8 @@ pub(crate) fn encode(offset: &Offset) -> Value {
 
 /// Reads the signal that `vltava connect snapshot` has stored in a source partition of its own.
 pub(crate) fn decode_request(value: &Value) -> Result<Option<Signal>, OffsetError> {
-    let (kind, data) = (String::deserialize(&value["type"])?, String::deserialize(&value["data"])?);
+    let kind = String::deserialize(&value["type"])?;
+    let data = String::deserialize(&value["data"])?;
     Signal::parse(&kind, &data).map_err(|error| malformed("the signal", error))
 }
 

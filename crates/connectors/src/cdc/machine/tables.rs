@@ -137,7 +137,8 @@ impl Tables {
         unsettled: &BTreeSet<u32>,
         is_read: impl Fn(u32) -> bool,
     ) -> (Self, Vec<TableDifference>) {
-        let (mut next, mut findings) = (Self::adopt(survey), Vec::new());
+        let mut next = Self::adopt(survey);
+        let mut findings = Vec::new();
         let mut find =
             |table, name: &str, difference| findings.push(TableDifference { table, name: name.into(), difference });
         next.retired = self.retired.clone();

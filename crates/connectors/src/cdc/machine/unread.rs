@@ -110,7 +110,8 @@ impl Unread {
     }
 
     pub(crate) fn decide(&self, cursor: &mut Cursor, change: &ChangeFacts) -> Result<Omitted, MustRepeat> {
-        let (table, is_exact) = (change.table, self.omits == Omits::All);
+        let table = change.table;
+        let is_exact = self.omits == Omits::All;
         let is_old_unread = self.has_row(cursor, table, change.old.as_ref())?;
         let is_new_unread = self.has_row(cursor, table, change.new.as_ref())?;
         let stays_unread = change.is_incomplete && is_old_unread;

@@ -193,7 +193,8 @@ impl Definition {
             WHERE relreplident <> 'f' AND (relkind = 'r' OR c.oid = {oid}) ORDER BY c.oid = {oid}, 1, 2",
             with_parts(oid)
         );
-        let (columns, indexes) = (connection.query(&columns).await?, connection.query::<Index>(&indexes).await?);
+        let columns = connection.query(&columns).await?;
+        let indexes = connection.query::<Index>(&indexes).await?;
         let identity = indexes.iter().find(|index| index.is_identity);
         let identity = identity.or_else(|| indexes.iter().find(|index| index.is_primary));
         let names = |index: Option<&Index>| index.map(|index| index.columns.clone()).unwrap_or_default();

@@ -62,12 +62,15 @@ impl Changes {
                 *table = Table::new(definition, &session.options, batch)?;
             }
         }
-        let (table, has_old_row, has_new_row) = (&*table, change.old.is_some(), change.new.is_some());
+        let table = &*table;
+        let has_old_row = change.old.is_some();
+        let has_new_row = change.new.is_some();
         if let Some(snapshot) = snapshot {
             omit_unread(&mut change, table, snapshot, is_replay, session).await?;
         }
         let Change { table: oid, old, new, is_update } = change;
-        let (old, new) = (old.as_deref(), new.as_deref());
+        let old = old.as_deref();
+        let new = new.as_deref();
         let moves = old.zip(new).is_some_and(|(old, new)| table.changes_key(old, new));
         // An update that lost its old row above has moved a row into the part that was read.
         let creates = moves || !is_update || (has_old_row && old.is_none());
@@ -103,7 +106,9 @@ impl Changes {
 
     /// `None` if the table has no key, or the row lacks it.
     fn key(&mut self, oid: u32, table: &Table, row: &[Cell<'_>]) -> Option<RowKey> {
-        let (definition, mut hasher, mut key) = (&table.definition, DefaultHasher::new(), Vec::new());
+        let definition = &table.definition;
+        let mut hasher = DefaultHasher::new();
+        let mut key = Vec::new();
         oid.hash(&mut hasher);
         for position in table.key_names().filter_map(|name| definition.position(name)) {
             let text = row[position].text()?;
@@ -150,7 +155,9 @@ async fn omit_unread(
     is_replay: bool,
     session: &mut Session,
 ) -> anyhow::Result<()> {
-    let (oid, old, new) = (change.table, change.old.as_deref(), change.new.as_deref());
+    let oid = change.table;
+    let old = change.old.as_deref();
+    let new = change.new.as_deref();
     let is_incomplete = new.is_some_and(|new| table.is_incomplete(new));
     let Some((unread, cursor)) = session.machine.unread().filter(|(unread, _)| unread.concerns(oid, is_incomplete))
     else {

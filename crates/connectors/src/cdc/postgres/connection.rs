@@ -107,7 +107,8 @@ impl Connection {
         let mut description = Bytes::new();
         self.run(&format!("SELECT * FROM ({sql}\n) result LIMIT 0"), ROW_DESCRIPTION, |body| description = body)
             .await?;
-        let (mut names, mut rest) = (Vec::new(), &description[..]);
+        let mut names = Vec::new();
+        let mut rest = &description[..];
         for _ in 0..rest.try_get_u16()? {
             let name = CStr::from_bytes_until_nul(rest)?.to_str()?;
             rest = rest.get(name.len() + 1 + ATTRIBUTE_BYTES..).context("a row description is too short")?;

@@ -71,7 +71,8 @@ impl Descriptions {
     ) -> anyhow::Result<()> {
         self.describe(relation, session, batch).await?;
         let type_id = |column: &RelationColumn| survey::type_id(column.type_oid, column.modifier);
-        let (name, columns) = (relation.name.to_string(), relation.columns.iter().map(|it| (&*it.name, type_id(it))));
+        let name = relation.name.to_string();
+        let columns = relation.columns.iter().map(|it| (&*it.name, type_id(it)));
         let shape = self.get(relation.oid)?.table.as_ref().map(|table| shape(&name, columns, table.key_names()));
         // No survey shows an unidentified column, so the table is read again for the values that were left out.
         let is_captured = |it: &&Column| it.treatment.is_captured() || it.treatment == Treatment::Unidentified;
@@ -98,7 +99,8 @@ impl Descriptions {
         batch: &mut SourceBatch,
     ) -> anyhow::Result<()> {
         let Session { machine, options, database, sql, .. } = session;
-        let (name, is_full) = (&relation.name, relation.identity == 'f');
+        let name = &relation.name;
+        let is_full = relation.identity == 'f';
         let needs_identity =
             [Operation::Update, Operation::Delete].iter().any(|operation| !options.skipped.contains(operation));
         if needs_identity && !is_full && !relation.columns.iter().any(|column| column.is_identity) {

@@ -60,7 +60,8 @@ impl<'a> Message<'a> {
                 id: input.try_get_u32()?,
             },
             b'C' => {
-                let (_flags, _commit_lsn) = (input.try_get_u8()?, input.try_get_u64()?);
+                let _flags = input.try_get_u8()?;
+                let _commit_lsn = input.try_get_u64()?;
                 Self::Commit { end: Lsn(input.try_get_u64()?) }
             }
             b'O' => Self::Origin { lsn: Lsn(input.try_get_u64()?), name: string(input)? },
@@ -68,12 +69,15 @@ impl<'a> Message<'a> {
             b'Y' => Self::Type,
             tag @ (b'I' | b'U' | b'D') => Self::Change(change(input, tag == b'U')?),
             b'T' => {
-                let (count, _options) = (input.try_get_u32()?, input.try_get_u8()?);
+                let count = input.try_get_u32()?;
+                let _options = input.try_get_u8()?;
                 Self::Truncate { tables: (0..count).map(|_| input.try_get_u32()).collect::<Result<_, _>>()? }
             }
             b'M' => {
-                let (is_transactional, _lsn) = (input.try_get_u8()? == 1, input.try_get_u64()?);
-                let (prefix, length) = (string(input)?, input.try_get_u32()?);
+                let is_transactional = input.try_get_u8()? == 1;
+                let _lsn = input.try_get_u64()?;
+                let prefix = string(input)?;
+                let length = input.try_get_u32()?;
                 Self::Logical { is_transactional, prefix, content: take(input, length as usize)? }
             }
             tag => bail!("unknown message {:?}", char::from(tag)),
@@ -94,7 +98,8 @@ pub(crate) fn data_row(mut input: &[u8]) -> anyhow::Result<Vec<Cell<'_>>> {
 fn relation(input: &mut &[u8]) -> anyhow::Result<Relation> {
     let oid = input.try_get_u32()?;
     let name = TableName { schema: string(input)?.into_owned(), name: string(input)?.into_owned() };
-    let (identity, count) = (input.try_get_u8()?.into(), input.try_get_u16()?);
+    let identity = input.try_get_u8()?.into();
+    let count = input.try_get_u16()?;
     let column = |_| {
         Ok(RelationColumn {
             is_identity: input.try_get_u8()? & 1 != 0,

@@ -97,7 +97,8 @@ impl Read {
 
     /// Returns itself unless the query has ended, and the machine has the outcome.
     pub(crate) async fn poll(mut self, session: &mut Session, batch: &mut SourceBatch) -> anyhow::Result<Option<Self>> {
-        let (mut budget, name) = (Budget::default(), self.table.definition.name.to_string());
+        let mut budget = Budget::default();
+        let name = self.table.definition.name.to_string();
         let position = Position::new(format!("a row that was read from {name}"), None);
         batch.set_positions({
             let position = position.clone();
@@ -174,7 +175,8 @@ impl Read {
         let Some((table, from, published)) = lock(listed, &keyed.name, &timeout, session, batch).await? else {
             return Ok(Err("the table has left the publication"));
         };
-        let (definition, renamed): (_, Vec<_>) = (&table.definition, table.key_names().cloned().collect());
+        let definition = &table.definition;
+        let renamed: Vec<_> = table.key_names().cloned().collect();
         let order = Order::of(definition, &keyed.columns).or_else(|| Order::of(definition, &renamed));
         let Some(order) = order.filter(|_| renamed.len() == keyed.columns.len()) else {
             return Ok(Err(HAS_ANOTHER_KEY));
@@ -249,7 +251,8 @@ async fn lock(
     session: &mut Session,
     batch: &mut SourceBatch,
 ) -> anyhow::Result<Option<(Table, String, Published)>> {
-    let (Session { options, database, sql, .. }, from) = (session, relation(&listed.name, listed.is_partitioned));
+    let Session { options, database, sql, .. } = session;
+    let from = relation(&listed.name, listed.is_partitioned);
     // Each query must see what has committed before it, whatever the role's default is.
     let begin = "BEGIN ISOLATION LEVEL READ COMMITTED READ ONLY";
     sql.execute(&format!("{begin}; {set_timeout}; SELECT FROM {from} LIMIT 0")).await?;

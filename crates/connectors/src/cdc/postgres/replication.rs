@@ -76,11 +76,13 @@ impl Replication {
                 (COPY_DONE | COMMAND_COMPLETE, _) => bail!("the database ended the stream, as it does at a shutdown"),
                 _ => continue,
             };
-            let (tag, lsn) = (body.try_get_u8()?, Lsn(body.try_get_u64()?));
+            let tag = body.try_get_u8()?;
+            let lsn = Lsn(body.try_get_u64()?);
             if tag == b'k' {
                 return Ok(Frame::Keepalive(lsn));
             }
-            let (_wal_end, _send_time) = (body.try_get_u64()?, body.try_get_u64()?);
+            let _wal_end = body.try_get_u64()?;
+            let _send_time = body.try_get_u64()?;
             return Ok(Frame::Data(lsn, body));
         }
     }

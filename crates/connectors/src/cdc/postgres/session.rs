@@ -75,7 +75,8 @@ impl Session {
 
 impl Database {
     pub(crate) fn new(config: &Config, options: &Options) -> Result<Self, ConfigError> {
-        let (endpoint, slot) = (Endpoint::new(config)?, Slot::new(config)?);
+        let endpoint = Endpoint::new(config)?;
+        let slot = Slot::new(config)?;
         Ok(Self { endpoint, slot, publication: Publication::new(config, &options.skipped)? })
     }
 }
@@ -112,7 +113,8 @@ mod tests {
 
     #[test]
     fn only_the_first_lasting_gap_ends_a_batch() {
-        let (mut offset, mut batch) = (Offset::default(), SourceBatch::default());
+        let mut offset = Offset::default();
+        let mut batch = SourceBatch::default();
         batch.report_gap("a value was skipped");
         assert!(Budget::after(&offset).is_spent(&batch));
         for is_repairable in [true, false] {

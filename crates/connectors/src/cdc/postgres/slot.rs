@@ -86,7 +86,8 @@ impl Slot {
 
     /// Its position, once no other connection uses it. Fails if it is not one that this connector can read.
     pub(crate) async fn idle_position(&self, connection: &mut Connection) -> anyhow::Result<SlotPosition> {
-        let (name, deadline) = (&self.name, Instant::now() + RELEASE_TIMEOUT);
+        let name = &self.name;
+        let deadline = Instant::now() + RELEASE_TIMEOUT;
         loop {
             let Some(state) = self.state(connection).await? else { return Ok(SlotPosition::Missing) };
             ensure!(state.is_in_database, "slot {name} does not belong to this database; choose another slot.name");

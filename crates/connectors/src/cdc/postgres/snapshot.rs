@@ -124,10 +124,13 @@ impl Snapshot {
 
     /// Returns whether the snapshot is complete.
     pub(crate) async fn poll(&mut self, session: &mut Session, batch: &mut SourceBatch) -> anyhow::Result<bool> {
-        let (time_us, transaction) = (clock::now().0 * 1000, Some(self.transaction));
+        let time_us = clock::now().0 * 1000;
+        let transaction = Some(self.transaction);
         session.events.provenance = Provenance { time_us, transaction, lsn: self.lsn, ..Provenance::default() };
-        let (mut budget, deadline) = (Budget::after(session.machine.offset()), Instant::now() + POLL_TIMEOUT);
-        let (mut predecessors, mut is_complete) = (Vec::new(), false);
+        let mut budget = Budget::after(session.machine.offset());
+        let deadline = Instant::now() + POLL_TIMEOUT;
+        let mut predecessors = Vec::new();
+        let mut is_complete = false;
         while !is_complete && !budget.is_spent(batch) {
             if self.scan.is_none() && !self.tables.is_empty() {
                 self.start_table(session, batch).await?;
@@ -145,7 +148,8 @@ impl Snapshot {
                 predecessors.resize(batch.records.len(), predecessor);
             }
         }
-        let (base, prefix) = (session.machine.offset().clone(), session.options.naming.prefix.clone());
+        let base = session.machine.offset().clone();
+        let prefix = session.options.naming.prefix.clone();
         let topics: Vec<_> = batch.records.iter().map(|record| Arc::clone(&record.topic)).collect();
         batch.set_positions(move |index| {
             let resume = predecessors[index].as_ref().and_then(|row| Some(to_offsets(&row.offset(&base)?, &prefix)));
@@ -204,7 +208,8 @@ impl Snapshot {
             _ if starts_table => "first_in_data_collection",
             _ => "true",
         });
-        let (table, mut cells) = (&row.scan.table, data_row(&row.data)?);
+        let table = &row.scan.table;
+        let mut cells = data_row(&row.data)?;
         if let Some(places) = &row.scan.places {
             cells =
                 places.iter().filter_map(|place| place.map_or(Some(Cell::Null), |at| cells.get(at).copied())).collect();
@@ -221,7 +226,9 @@ impl Snapshot {
 
     async fn start_table(&mut self, session: &mut Session, batch: &mut SourceBatch) -> anyhow::Result<()> {
         let listed = self.tables.pop_front().expect("a table is left");
-        let (options, published, name) = (&session.options, self.published.get(&listed.oid), &listed.name);
+        let options = &session.options;
+        let published = self.published.get(&listed.oid);
+        let name = &listed.name;
         // The stream may have shown it under an excluded name since the list was made.
         if !options.captures(listed.oid, name) {
             return Ok(());
@@ -279,7 +286,9 @@ fn place_columns(
     options: &Options,
     batch: &mut SourceBatch,
 ) -> anyhow::Result<Vec<Option<usize>>> {
-    let (keys, table, mut places) = (key_columns(definition, options), &definition.name, Vec::new());
+    let keys = key_columns(definition, options);
+    let table = &definition.name;
+    let mut places = Vec::new();
     for Column { name, is_required, .. } in &mut definition.columns {
         let place = returned.iter().position(|returned| returned == name);
         if place.is_none() {

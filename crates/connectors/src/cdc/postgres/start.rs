@@ -111,7 +111,8 @@ impl Request {
         };
         plan.offset.format = Some(options.modes.format);
         plan.offset.began_empty = began_empty;
-        let (last_commit, clock) = (plan.continues.then_some(plan.offset.progress.end), Clock::start());
+        let last_commit = plan.continues.then_some(plan.offset.progress.end);
+        let clock = Clock::start();
         let machine = Machine::new(policy, plan, opened, clock.now_ms());
         let mut machine = machine.map_err(|cause| must_repeat(cause, snapshot.as_ref()))?;
         let has_run = stored.is_some() || was_reset;
@@ -170,8 +171,8 @@ impl Opening<'_> {
             self.sql.execute(&predecessor.end_statement()).await.context(predecessor::CANNOT_END)?;
         }
         let mut replication = endpoint.connect(Protocol::Replication).await?;
-        let (position, history) =
-            (slot.idle_position(self.sql).await?, stored.as_ref().and_then(|it| it.history.as_ref()));
+        let position = slot.idle_position(self.sql).await?;
+        let history = stored.as_ref().and_then(|it| it.history.as_ref());
         let server = server::identify(&mut replication, history, position).await?;
         match decide(stored, &server, self.options.policy) {
             Ok(decision) => Ok((decision, replication, position)),
@@ -189,14 +190,15 @@ impl Opening<'_> {
         found: SlotPosition,
         batch: &mut SourceBatch,
     ) -> anyhow::Result<(Opened, Option<Snapshot>)> {
-        let (Database { slot, publication, .. }, server_version) = (self.database, self.server_version);
+        let Database { slot, publication, .. } = self.database;
+        let server_version = self.server_version;
         if found == SlotPosition::Invalidated {
             self.sql.execute(&slot.drop_statement()).await?;
         }
         let continued = plan.continues.then_some(slot);
         let added = publication.prepare(self.sql, self.options, server_version, continued, batch).await?;
-        let (pid, has_snapshot) =
-            (replication.value("SELECT pg_backend_pid()", 0).await?.parse()?, plan.offset.cursor.is_some());
+        let pid = replication.value("SELECT pg_backend_pid()", 0).await?.parse()?;
+        let has_snapshot = plan.offset.cursor.is_some();
         if has_snapshot {
             replication.execute(BEGIN_SNAPSHOT).await?;
         }

@@ -45,9 +45,11 @@ struct Mark {
 
 impl Stream {
     pub(crate) async fn open(session: &mut Session, last_commit: Option<Lsn>, alive: Watchdog) -> anyhow::Result<Self> {
-        let (Database { endpoint, slot, publication }, start) = (&session.database, session.machine.stream_start());
+        let Database { endpoint, slot, publication } = &session.database;
+        let start = session.machine.stream_start();
         slot.idle_position(&mut session.sql).await?;
-        let (connection, names) = (endpoint.connect(Protocol::Replication).await?, [&*slot.name, &*publication.name]);
+        let connection = endpoint.connect(Protocol::Replication).await?;
+        let names = [&*slot.name, &*publication.name];
         let replication = Replication::start(connection, names, session.server_version, start, alive).await?;
         // The server would silently start at a slot that is ahead. Only now can nobody else move it.
         let position = slot.position(&mut session.sql).await?;
@@ -64,9 +66,12 @@ impl Stream {
         mut snapshot: Option<&mut Snapshot>,
         batch: &mut SourceBatch,
     ) -> anyhow::Result<()> {
-        let (first, revision) = (session.machine.offset().clone(), session.machine.revision());
-        let (mut budget, mut marks, mut has_lingered, started) =
-            (Budget::after(&first), Vec::new(), false, Instant::now());
+        let first = session.machine.offset().clone();
+        let revision = session.machine.revision();
+        let mut budget = Budget::after(&first);
+        let mut marks = Vec::new();
+        let mut has_lingered = false;
+        let started = Instant::now();
         while session.machine.wants_messages() && session.machine.revision() == revision && !budget.is_spent(batch) {
             let frame = match self.replication.next().now_or_never() {
                 Some(frame) => frame?,
@@ -119,7 +124,8 @@ impl Stream {
         snapshot: Option<&mut Snapshot>,
         batch: &mut SourceBatch,
     ) -> anyhow::Result<()> {
-        let (Session { machine, options, events, .. }, lsn) = (&mut *session, mark.lsn);
+        let Session { machine, options, events, .. } = &mut *session;
+        let lsn = mark.lsn;
         let admission = match &message {
             Message::Type => return Ok(()),
             Message::Relation(relation) => return self.descriptions.on_relation(relation, session, batch).await,
@@ -185,7 +191,8 @@ impl Stream {
             Admission::Replay { may_be_incomplete }
                 if may_be_incomplete || session.options.has_transaction_metadata =>
             {
-                let (context, mut discarded) = (Context { lsn, is_replay: true, snapshot }, SourceBatch::default());
+                let context = Context { lsn, is_replay: true, snapshot };
+                let mut discarded = SourceBatch::default();
                 self.write(message, mark, context, session, &mut discarded).await?;
                 if let Some((counts, stored)) =
                     session.events.counts.as_mut().zip(session.machine.offset().counts.clone())

@@ -135,8 +135,8 @@ impl Surveyor<'_> {
             );
         }
         withholding::survey(connection, &self.options.withholding, batch).await?;
-        let (tables, published) =
-            (catalog::tables(connection).await?, self.publication.published(connection, None).await?);
+        let tables = catalog::tables(connection).await?;
+        let published = self.publication.published(connection, None).await?;
         let existing = self.publication.existing(connection, self.server_version).await?.unwrap_or_default();
         identity::review(connection, &self.publication.name, batch).await?;
         let omits_operations = self.publication.review(&existing, self.options, &tables, &published, batch);
@@ -150,7 +150,8 @@ impl Surveyor<'_> {
         let relatives = published_as_relatives(&tables, &published, |it| self.options.captures(it.oid, &it.name));
         let mut captured = BTreeMap::new();
         for details in details(connection, names.keys()).await? {
-            let (oid, published) = (details.oid, published.get(&details.oid));
+            let oid = details.oid;
+            let published = published.get(&details.oid);
             let mut table = self.observe(names[&oid], details, published);
             table.parts = parts.remove(&oid).unwrap_or_default();
             if published.is_some() {
@@ -196,7 +197,8 @@ impl Surveyor<'_> {
         Details { oid, last_column, toast, key, identity, columns }: Details,
         published: Option<&Published>,
     ) -> ObservedTable {
-        let (options, key) = (self.options, key.unwrap_or_default());
+        let options = self.options;
+        let key = key.unwrap_or_default();
         let is_dropped = |number: &i16| columns.iter().all(|column| column.number != *number);
         let last_dropped_column = (1..=last_column).rfind(is_dropped).unwrap_or(0);
         let is_sent = |column: &Attribute| published.is_none_or(|it| it.sends(&column.name, column.is_generated));

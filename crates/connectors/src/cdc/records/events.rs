@@ -95,7 +95,8 @@ impl Events {
         batch: &mut SourceBatch,
     ) -> anyhow::Result<()> {
         if !self.skips(operation) {
-            let (key, after) = (table.key(row, batch)?, table.row(row, batch)?);
+            let key = table.key(row, batch)?;
+            let after = table.row(row, batch)?;
             self.push(table, operation, key, [Value::Null, after], None, batch);
         }
         Ok(())
@@ -120,9 +121,11 @@ impl Events {
 
     fn between_changes<T>(&mut self, write: impl FnOnce(&mut Self) -> T) -> T {
         let Provenance { lsn, last_commit, .. } = self.provenance;
-        let (time_us, snapshot) = (clock::now().0 * 1000, Some("incremental"));
+        let time_us = clock::now().0 * 1000;
+        let snapshot = Some("incremental");
         let read = Provenance { time_us, lsn, last_commit, snapshot, ..Provenance::default() };
-        let (provenance, counts) = (std::mem::replace(&mut self.provenance, read), self.counts.take());
+        let provenance = std::mem::replace(&mut self.provenance, read);
+        let counts = self.counts.take();
         let outcome = write(self);
         (self.provenance, self.counts) = (provenance, counts);
         outcome
@@ -140,14 +143,16 @@ impl Events {
             return Ok(());
         }
         let before = old.map(|old| table.row(old, batch)).transpose()?.unwrap_or_default();
-        let (key, after) = (table.key(new, batch)?, table.row(new, batch)?);
+        let key = table.key(new, batch)?;
+        let after = table.row(new, batch)?;
         self.push(table, Operation::Update, key, [before, after], None, batch);
         Ok(())
     }
 
     pub(crate) fn delete(&mut self, table: &Table, old: &[Cell<'_>], batch: &mut SourceBatch) -> anyhow::Result<()> {
         if !self.skips(Operation::Delete) {
-            let (key, before) = (table.key(old, batch)?, table.row(old, batch)?);
+            let key = table.key(old, batch)?;
+            let before = table.row(old, batch)?;
             self.push(table, Operation::Delete, key, [before, Value::Null], None, batch);
         }
         Ok(())
@@ -161,8 +166,10 @@ impl Events {
         new: &[Cell<'_>],
         batch: &mut SourceBatch,
     ) -> anyhow::Result<()> {
-        let (old_key, before) = (table.key(old, batch)?, table.row(old, batch)?);
-        let (new_key, after) = (table.key(new, batch)?, table.row(new, batch)?);
+        let old_key = table.key(old, batch)?;
+        let before = table.row(old, batch)?;
+        let new_key = table.key(new, batch)?;
+        let after = table.row(new, batch)?;
         let to = header(&mut self.header_converter, "__debezium.newkey", new_key.clone())?;
         let from = header(&mut self.header_converter, "__debezium.oldkey", old_key.clone())?;
         if !self.skips(Operation::Delete) {
@@ -201,7 +208,8 @@ impl Events {
             return;
         }
         let block = self.count(|| "LOGICAL_DECODING_MESSAGE".to_owned());
-        let ([key, value], source) = (&self.message, self.source(None));
+        let [key, value] = &self.message;
+        let source = self.source(None);
         let schema = value.schema.field("message").expect("a field of the schema");
         let message = fill(schema, [text(prefix), self.options.modes.binary.value(content.to_vec())]);
         let value = value.data([text("m"), Value::Int(clock::now().0), source, block, message]);
@@ -218,13 +226,15 @@ impl Events {
 
     pub(crate) fn commit(&mut self, batch: &mut SourceBatch) {
         let Some(counts) = self.counts.take() else { return };
-        let (total, schema) = (counts.values().sum(), collection_schema());
+        let total = counts.values().sum();
+        let schema = collection_schema();
         let tables = counts.into_iter().map(|(table, count)| fill(&schema, [Value::String(table), Value::Int(count)]));
         self.push_boundary("END", [Value::Int(total), Value::Array(tables.collect())], batch);
     }
 
     pub(crate) fn heartbeat(&self, batch: &mut SourceBatch) {
-        let ([key, value], naming) = (&self.heartbeat, &self.options.naming);
+        let [key, value] = &self.heartbeat;
+        let naming = &self.options.naming;
         let record = Record::new(Arc::clone(&naming.heartbeat_topic), value.data([Value::Int(clock::now().0)]));
         batch.records.push(record.with_key(key.data([text(&naming.prefix)])).with_partition(0));
     }
@@ -264,7 +274,8 @@ impl Events {
             }
         }
         let name = &table.definition.name;
-        let (block, now_ms) = (self.count(|| name.to_string()), clock::now().0);
+        let block = self.count(|| name.to_string());
+        let now_ms = clock::now().0;
         let [ms, us, ns] = [1, 1000, 1_000_000].map(|factor| Value::Int(now_ms * factor));
         let value =
             table.envelope.data([before, after, self.source(Some(name)), block, text(operation.code()), ms, us, ns]);
@@ -282,7 +293,8 @@ impl Events {
     }
 
     fn push_boundary(&self, status: &str, [total, tables]: [Value; 2], batch: &mut SourceBatch) {
-        let ([key, value], time_ms) = (&self.boundary, Value::Int(self.provenance.time_us / 1000));
+        let [key, value] = &self.boundary;
+        let time_ms = Value::Int(self.provenance.time_us / 1000);
         let value = value.data([text(status), self.transaction_id(), total, tables, time_ms]);
         let record = Record::new(Arc::clone(&self.options.naming.transaction_topic), value);
         batch.records.push(record.with_key(key.data([self.transaction_id()])));
@@ -303,7 +315,8 @@ impl Events {
     fn source(&self, table: Option<&TableName>) -> Value {
         let Provenance { time_us, transaction, lsn, last_commit, snapshot, origin } = &self.provenance;
         let number = |number: Option<u64>| number.map_or(Value::Null, |number| Value::Int(number as i64));
-        let (mut first, mut second) = (itoa::Buffer::new(), itoa::Buffer::new());
+        let mut first = itoa::Buffer::new();
+        let mut second = itoa::Buffer::new();
         let sequence = match last_commit {
             Some(last_commit) => ["[\"", first.format(last_commit.0), "\",\"", second.format(lsn.0), "\"]"].concat(),
             None => ["[null,\"", second.format(lsn.0), "\"]"].concat(),

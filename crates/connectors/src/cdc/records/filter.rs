@@ -56,7 +56,8 @@ pub(crate) fn pattern(config: &Config, name: &str, text: &str) -> Result<Pattern
 
 /// Splits at the commas that are neither escaped nor in brackets.
 pub(crate) fn split(text: &str) -> Vec<&str> {
-    let (mut depth, mut is_escaped) = (0_u32, false);
+    let mut depth = 0_u32;
+    let mut is_escaped = false;
     let is_separator = |character| {
         match character {
             _ if std::mem::take(&mut is_escaped) => {}

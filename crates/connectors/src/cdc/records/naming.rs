@@ -37,7 +37,8 @@ impl Naming {
             ("io.debezium.schema.SchemaTopicNamingStrategy", true),
             ("io.debezium.schema.DefaultTopicNamingStrategy", false),
         ];
-        let (prefix, delimiter) = (part("topic.prefix")?, part("topic.delimiter")?);
+        let prefix = part("topic.prefix")?;
+        let delimiter = part("topic.delimiter")?;
         let heartbeat_topic = match config.get("topic.heartbeat.name") {
             Some(_) => part("topic.heartbeat.name")?.into(),
             None => [part("topic.heartbeat.prefix")?, prefix].join(delimiter).into(),

@@ -172,7 +172,8 @@ impl Table {
     pub(crate) fn key(&self, row: &[Cell<'_>], batch: &mut SourceBatch) -> anyhow::Result<Data> {
         let Some(key) = &self.key else { return Ok(Data::default()) };
         if let Some(member) = self.missing_from_key(row) {
-            let (column, statement) = (&self.column(member).name, self.identity_statement());
+            let column = &self.column(member).name;
+            let statement = self.identity_statement();
             bail!("key column {column} is not in the replica identity; for later changes, run {statement}");
         }
         Ok(Data::new(&key.template.schema, self.read(key, row, false, batch)?))
@@ -246,8 +247,9 @@ impl Table {
                 && codec.placeholder(&self.placeholder, schema).is_none()
         };
         for member in self.row.members.iter().filter(lacks_placeholder) {
-            let (table, column, statement) =
-                (&self.definition.name, &self.column(member).name, self.identity_statement());
+            let table = &self.definition.name;
+            let column = &self.column(member).name;
+            let statement = self.identity_statement();
             batch.warn(format!(
                 "column {table}.{column} has no placeholder, so an update that leaves a large value unchanged stops \
                  the task; run {statement}"

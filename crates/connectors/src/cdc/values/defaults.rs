@@ -65,7 +65,8 @@ fn is_function(expression: &str) -> bool {
 }
 
 fn first_literal(expression: &str) -> Option<String> {
-    let (mut literal, mut characters) = (String::new(), expression.split_once('\'')?.1.chars().peekable());
+    let mut literal = String::new();
+    let mut characters = expression.split_once('\'')?.1.chars().peekable();
     loop {
         match characters.next()? {
             '\'' if characters.next_if_eq(&'\'').is_none() => return Some(literal),

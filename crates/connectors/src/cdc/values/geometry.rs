@@ -46,7 +46,8 @@ impl Shape {
 
     pub(crate) fn schema(self) -> Schema {
         let number = |name| (name, Schema::new(Type::Float64));
-        let (wkb, srid) = (("wkb", Schema::new(Type::Bytes)), ("srid", optional(Type::Int32)));
+        let wkb = ("wkb", Schema::new(Type::Bytes));
+        let srid = ("srid", optional(Type::Int32));
         let (name, doc, fields) = match self {
             Self::Point => {
                 ("Point", "Geometry (POINT)", vec![number("x"), number("y"), ("wkb", optional(Type::Bytes)), srid])

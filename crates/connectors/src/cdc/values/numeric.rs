@@ -93,8 +93,8 @@ impl Numeric {
         let mut plain = match self.printed_scale {
             None => text.to_owned(),
             Some(places) => {
-                let (digits, places) =
-                    (text.matches(|c: char| c.is_ascii_digit()).collect::<String>(), usize::from(places));
+                let digits = text.matches(|c: char| c.is_ascii_digit()).collect::<String>();
+                let places = usize::from(places);
                 let digits = format!("{digits:0>width$}", width = places + 1);
                 let (whole, fraction) = digits.split_at(digits.len() - places);
                 let sign = if text.contains(['-', '(']) { "-" } else { "" };

@@ -168,7 +168,8 @@ impl Form {
 impl Interval {
     /// Reads `-1 years 2 mons +3 days -04:05:06.7`.
     fn parse(text: &str) -> Option<Self> {
-        let (mut interval, mut words) = (Self::default(), text.split(' '));
+        let mut interval = Self::default();
+        let mut words = text.split(' ');
         while let Some(word) = words.next() {
             if let Some((hours, rest)) = word.split_once(':') {
                 let within_hour = TimeOfDay::parse(&format!("0:{rest}"))?.nanos / 1000;
@@ -205,7 +206,10 @@ impl Interval {
         let sign = if rest < 0 { "-" } else { "" };
         let seconds = format!("{sign}{}.{:06}", rest.abs() / MICROS_PER_SECOND, rest.abs() % MICROS_PER_SECOND);
         let seconds = seconds.trim_end_matches('0').trim_end_matches('.');
-        let (years, months, hours, minutes) = (months / 12, months % 12, minutes / 60, minutes % 60);
+        let years = months / 12;
+        let months = months % 12;
+        let hours = minutes / 60;
+        let minutes = minutes % 60;
         Value::String(format!("P{years}Y{months}M{days}DT{hours}H{minutes}M{seconds}S"))
     }
 }

@@ -96,7 +96,8 @@ impl Codec {
         if !bounds.is_empty() {
             *rounding = Some("the array would lose its lower bound; list the column in column.exclude.list");
         }
-        let (mut rest, mut values) = (rest.strip_suffix('}').context("invalid array")?, Vec::new());
+        let mut rest = rest.strip_suffix('}').context("invalid array")?;
+        let mut values = Vec::new();
         ensure!(
             !rest.starts_with('{'),
             "the array has more than one dimension; list the column in column.exclude.list"
@@ -144,7 +145,8 @@ fn element(rest: &mut &str) -> anyhow::Result<Option<String>> {
         *rest = after;
         return Ok((plain != "NULL").then(|| plain.to_owned()));
     };
-    let (mut text, mut characters) = (String::new(), quoted.chars());
+    let mut text = String::new();
+    let mut characters = quoted.chars();
     while let Some(character) = characters.next() {
         match character {
             '"' => {

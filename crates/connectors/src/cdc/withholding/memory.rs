@@ -166,7 +166,8 @@ impl Memory {
             pattern that matches it";
         const MATCHED: &str = "because a rule matches an earlier name; add its present name to the rule, or remove the \
             earlier one to capture it";
-        let (name, known) = (&table.name, self.table(table.oid));
+        let name = &table.name;
+        let known = self.table(table.oid);
         if !rules.allow(name) {
             return Vec::new();
         }

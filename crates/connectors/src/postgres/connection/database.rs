@@ -48,7 +48,10 @@ impl Database {
             .ok_or_else(|| invalid("write jdbc:postgresql://host:port/database; other databases need a Java worker"))?;
         config.application_name("vltava-connect").keepalives_idle(TCP_TIMEOUT / 2).tcp_user_timeout(TCP_TIMEOUT);
         let mut may_prepare = true;
-        let (mut mode, mut default_mode, mut roots, mut search_path) = (None, "prefer", None, None);
+        let mut mode = None;
+        let mut default_mode = "prefer";
+        let mut roots = None;
+        let mut search_path = None;
         for (name, value) in driver::properties(settings, parameters) {
             match &*name {
                 "user" => _ = config.user(value),

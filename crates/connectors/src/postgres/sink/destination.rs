@@ -170,7 +170,8 @@ impl Catalog {
     /// `None` if there is no such table.
     pub(crate) async fn describe(&self, connection: &Connection, table: &str) -> anyhow::Result<Option<Destination>> {
         let rows = connection.query(&self.0, &[table]).await?;
-        let (mut columns, mut unchecked_types) = (HashMap::<String, Column>::new(), BTreeSet::new());
+        let mut columns = HashMap::<String, Column>::new();
+        let mut unchecked_types = BTreeSet::new();
         for row in &rows {
             let Some(name) = row.try_get::<_, Option<&str>>(0)? else { continue };
             let generation = row.try_get::<_, Option<&str>>(8)?;
@@ -191,7 +192,8 @@ impl Catalog {
             if column.scalar == Scalar::UserDefined && !column.type_name.is_empty() {
                 unchecked_types.insert(column.type_name.clone());
             }
-            let (name, nesting) = (quote(name)?, row.try_get::<_, i32>(5)?);
+            let name = quote(name)?;
+            let nesting = row.try_get::<_, i32>(5)?;
             if nesting == 0 {
                 columns.insert(name, column);
             } else {
@@ -203,7 +205,8 @@ impl Catalog {
         }
         let Some(row) = rows.first() else { return Ok(None) };
         let is_true = |index| row.try_get::<_, Option<bool>>(index).map(|flag| flag == Some(true));
-        let (may_alter, is_plain) = (is_true(13)?, is_true(14)?);
+        let may_alter = is_true(13)?;
+        let is_plain = is_true(14)?;
         let origin = match row.try_get::<_, Option<&str>>(12)? {
             Some(comment) if may_alter && comment.contains(MARK) => Origin::Marked,
             None if may_alter && is_plain => Origin::Plain,

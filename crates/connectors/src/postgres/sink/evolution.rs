@@ -41,13 +41,15 @@ pub(crate) enum Change {
 
 /// `creates_tables` tells whether the sink's settings let it create tables.
 pub(crate) fn changes(plan: &Plan<'_>, table: &Destination, rules: &Rules, creates_tables: bool) -> Vec<Change> {
-    let (is_own, is_marked) = (is_own(plan, table, creates_tables), table.origin == Origin::Marked);
+    let is_own = is_own(plan, table, creates_tables);
+    let is_marked = table.origin == Origin::Marked;
     // The setting covers all of a connector's tables, but a marked one can keep the value instead.
     let rules = &if is_marked { rules.without_coercion() } else { *rules };
     let relax = |(name, column): (&String, &Column)| {
         (column.is_required && !column.is_key).then(|| Change::Relax { column: name.clone() })
     };
-    let (mut changes, mut present) = (Vec::new(), 0);
+    let mut changes = Vec::new();
+    let mut present = 0;
     for cell in &plan.cells {
         let Some(column) = table.columns.get(&cell.column) else {
             let add = || Change::Add { column: cell.column.clone(), sql_type: cell.sql_type() };
@@ -107,7 +109,8 @@ fn is_own(plan: &Plan<'_>, table: &Destination, creates_tables: bool) -> bool {
 }
 
 fn widening(cell: &Cell<'_>, column: &Column, rules: &Rules, is_marked: bool) -> Option<Change> {
-    let (from, declared) = (created_type(column)?, cell.sql_type());
+    let from = created_type(column)?;
+    let declared = cell.sql_type();
     let to = common_type(&from, &declared);
     if to == from {
         return None;
@@ -271,7 +274,8 @@ mod tests {
     fn outcome(settings: &str, origin: Origin, sql_type: &str, record: &Record) -> String {
         let config = Config::parse(&format!("connection.url=x vltava.unwrap.enable=true {settings}"));
         let config = config.with_defaults(PostgresSink::SETTINGS).unwrap();
-        let (planner, rules) = (Planner::new(&config, &CONFLUENT).unwrap(), Rules::new(&config).unwrap());
+        let planner = Planner::new(&config, &CONFLUENT).unwrap();
+        let rules = Rules::new(&config).unwrap();
         let mut plan = planner.plan(record, "t", |_| true).unwrap();
         let columns = [("\"v\"".to_owned(), column(sql_type))].into();
         let table = Destination { columns, origin, unchecked_types: BTreeSet::new() };
@@ -535,7 +539,8 @@ mod tests {
     fn strings_of_other_types_are_not_taken_for_text() {
         let named = |name: &str| Schema::logical(Type::String, &format!("io.debezium.{name}"));
         let propagated = Schema::new(Type::String).with_parameter("__debezium.source.column.type", "NUMERIC");
-        let (upper_case, offset) = (UUID.to_uppercase(), "2026-01-01T02:00:00+02:00");
+        let upper_case = UUID.to_uppercase();
+        let offset = "2026-01-01T02:00:00+02:00";
         for (sql_type, schema, given) in [
             ("uuid", named("data.Uuid"), &*upper_case),
             (INSTANT, named("time.ZonedTimestamp"), offset),

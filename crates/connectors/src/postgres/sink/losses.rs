@@ -75,6 +75,7 @@ impl Loss {
 }
 
 fn position(record: &Record) -> String {
-    let (partition, offset) = (record.partition.unwrap_or(-1), record.offset.map_or(-1, |offset| offset.0));
+    let partition = record.partition.unwrap_or(-1);
+    let offset = record.offset.map_or(-1, |offset| offset.0);
     format!("topic {}, partition {partition}, offset {offset}", record.topic)
 }

@@ -124,10 +124,12 @@ impl MovedRows {
         row: &OldRow<'_>,
         record: &Record,
     ) -> anyhow::Result<Option<Found>> {
-        let (client, mut saved) = (&connection.client, None);
+        let client = &connection.client;
+        let mut saved = None;
         if self.exists(connection).await? {
             let Origin { name, place, max_distance, .. } = Origin::of(record);
-            let (key, first) = (row.key_text(), place.saturating_sub(max_distance));
+            let key = row.key_text();
+            let first = place.saturating_sub(max_distance);
             let parameters = [
                 (&row.table as _, Sql::TEXT),
                 (&key as _, Sql::TEXT),

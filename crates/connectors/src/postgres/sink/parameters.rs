@@ -364,7 +364,8 @@ impl Rules {
 
     /// For a date or a timestamp column.
     fn moment(&self, moment: Moment, scalar: Scalar) -> anyhow::Result<Parameter> {
-        let (time, nanos) = (moment.time_type(), moment.epoch_nanos());
+        let time = moment.time_type();
+        let nanos = moment.epoch_nanos();
         let Scalar::Timestamp { digits, has_zone } = scalar else {
             // Connect writes a date as its midnight in UTC.
             let time = if moment.time.offset_seconds == Some(0) { Meaning::Utc.counted_in(1) } else { time };

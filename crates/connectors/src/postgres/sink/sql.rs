@@ -15,14 +15,16 @@ impl Plan<'_> {
 
     /// `needs_zone` tells by its index whether a parameter is an instant that the server converts to local time.
     pub(crate) fn sql(&self, action: Action, needs_zone: impl Fn(usize) -> bool) -> String {
-        let (table, value) = (self.table, |index| parameter(index, needs_zone(index)));
+        let table = self.table;
+        let value = |index| parameter(index, needs_zone(index));
         let assignments = |new: &dyn Fn(usize, &str) -> String| {
             let assignment =
                 |(index, Cell { column, .. }): (_, &Cell<'_>)| format!("{column} = {}", new(index, column));
             self.assigned().map(assignment).collect::<Vec<_>>().join(", ")
         };
         let checks: Vec<_> = self.checked(action).map(|(index, cell)| check(cell, &value(index))).collect();
-        let (checks, assigns) = (checks.join(", "), self.assigns());
+        let checks = checks.join(", ");
+        let assigns = self.assigns();
         let statement = match action {
             // `TRUNCATE` would fail for a table that a foreign key refers to, even from an empty table.
             Action::Truncate => format!("DELETE FROM {table}"),

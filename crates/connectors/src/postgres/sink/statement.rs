@@ -283,7 +283,8 @@ impl Planner {
                     cells.push(Cell { is_unchanged: may_keep && self.placeholder.matches(&cell.value), ..cell });
                 }
             }
-            let (is_row, sender) = (envelope.is_some() || schema.is_some_and(change_event::is_row), Sender::of(record));
+            let is_row = envelope.is_some() || schema.is_some_and(change_event::is_row);
+            let sender = Sender::of(record);
             let is_captured = is_row || (schema.is_none() && sender == Sender::Vltava);
             let text_fields = TextFields::of(record);
             for cell in &mut cells {
@@ -394,7 +395,8 @@ impl Planner {
     }
 
     fn key_cells<'a>(&self, record: &'a Record, row: Part<'a>) -> anyhow::Result<Vec<Cell<'a>>> {
-        let (key, setting) = ((&record.key.value, record.key.schema.as_deref()), self.flavor.key_fields);
+        let key = (&record.key.value, record.key.schema.as_deref());
+        let setting = self.flavor.key_fields;
         let part = match self.key_mode {
             KeyMode::None => return Ok(Vec::new()),
             KeyMode::Kafka => {
@@ -436,7 +438,8 @@ impl Planner {
     }
 
     fn cell<'a>(&self, name: &str, value: Cow<'a, Value>, schema: Option<&'a Schema>) -> anyhow::Result<Cell<'a>> {
-        let (column, is_epoch_time) = (self.case.quote(name)?, self.epoch_fields.iter().any(|listed| listed == name));
+        let column = self.case.quote(name)?;
+        let is_epoch_time = self.epoch_fields.iter().any(|listed| listed == name);
         Ok(Cell {
             column,
             field: None,

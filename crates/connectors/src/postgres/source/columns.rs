@@ -193,7 +193,8 @@ impl Mapping {
         let Some((precision, scale)) = precision_and_scale(type_modifier) else {
             return (Decoder::Text, Schema::new(Type::String));
         };
-        let (is_short, may_round) = (precision <= MAX_BEST_FIT_PRECISION, self.numerics == Numerics::EagerDouble);
+        let is_short = precision <= MAX_BEST_FIT_PRECISION;
+        let may_round = self.numerics == Numerics::EagerDouble;
         match scale {
             0 if is_short && self.numerics >= Numerics::Integer => (Decoder::Integer, Schema::new(Type::Int64)),
             1.. if may_round || (is_short && self.numerics == Numerics::BestFit) => {

@@ -85,7 +85,9 @@ impl Cursor {
         client.execute_typed(&format!("DECLARE rows NO SCROLL CURSOR FOR {select}"), &[]).await?;
         let mut schema = Schema::new(Type::Struct(columns.iter().map(|column| column.field.clone()).collect()));
         schema.name = table.name.as_ref().map(|name| name.table.clone());
-        let (schema, rows, places) = (Arc::new(schema), Vec::new(), Vec::new());
+        let schema = Arc::new(schema);
+        let rows = Vec::new();
+        let places = Vec::new();
         let identity = identity.map(Arc::new);
         Ok(Self { table, identity, columns, schema, limits, fetch: None, rows, places, emitted: 0, is_end: false })
     }
@@ -131,8 +133,8 @@ impl Cursor {
     /// Adds at least one row, unless there is none.
     async fn receive(&mut self, client: &Client) -> anyhow::Result<()> {
         let Limits { batch_rows, horizon, min_unit_micros, .. } = self.limits;
-        let (max_rows, mut bytes) =
-            (self.rows.len() + batch_rows, self.rows.iter().map(|row| row.bytes).sum::<usize>());
+        let max_rows = self.rows.len() + batch_rows;
+        let mut bytes = self.rows.iter().map(|row| row.bytes).sum::<usize>();
         loop {
             let fetch = match &mut self.fetch {
                 Some(fetch) => fetch,
@@ -171,7 +173,8 @@ impl Origins {
     }
 
     fn of_row(&self, index: usize) -> Position {
-        let (place, table) = (self.places[index], self.table.description());
+        let place = self.places[index];
+        let table = self.table.description();
         let is_bulk = place == Place::default();
         let description = match is_bulk {
             true => format!("row {} of {table}", self.emitted + index + 1),
@@ -194,7 +197,8 @@ impl Origins {
 }
 
 fn decode(columns: &[Column], row: &SimpleQueryRow) -> Row {
-    let (mut fields, mut bytes) = (Fields::with_capacity(columns.len()), FIELD_OVERHEAD_BYTES * columns.len());
+    let mut fields = Fields::with_capacity(columns.len());
+    let mut bytes = FIELD_OVERHEAD_BYTES * columns.len();
     for (index, column) in columns.iter().enumerate() {
         let value = match row.try_get(index) {
             Ok(Some(text)) => {

@@ -126,7 +126,9 @@ impl Horizon {
             self.pending.truncate(MAX_OBSERVATIONS - 1);
             self.pending.push_back((now, bound));
         }
-        let (known, mut stalls, mut awaited) = (std::mem::take(&mut self.open), Vec::new(), Vec::new());
+        let known = std::mem::take(&mut self.open);
+        let mut stalls = Vec::new();
+        let mut awaited = Vec::new();
         for transaction in transactions {
             let mut sighting =
                 known.get(&transaction.id).copied().unwrap_or(Sighting { first_at: now, reported: None });
@@ -170,7 +172,8 @@ mod tests {
     /// A poll is its second, its bound and the open transactions, of which upper-case ones write.
     fn check(delay_seconds: u64, polls: &[(u64, i64, &str)]) -> String {
         let waits = Waits { delay: Duration::from_secs(delay_seconds), transaction: Duration::from_secs(60) };
-        let (start, mut horizon) = (Instant::now(), Horizon::default());
+        let start = Instant::now();
+        let mut horizon = Horizon::default();
         let poll = |&(second, bound, open): &(u64, i64, &str)| {
             let transaction = |id: char| Transaction {
                 id: id.to_ascii_lowercase().to_string(),

@@ -79,7 +79,8 @@ impl Identity {
     }
 
     pub(crate) fn to_offset(&self, place: Place) -> Value {
-        let (mut offset, files) = (place.to_offset(), self.files.iter().map(File::to_string).collect::<Vec<_>>());
+        let mut offset = place.to_offset();
+        let files = self.files.iter().map(File::to_string).collect::<Vec<_>>();
         offset[CLUSTER] = self.cluster.to_string().into();
         (offset[FILES], offset[XMIN]) = (files.join(" ").into(), self.xmin.into());
         (offset[COLUMNS], offset[SAMPLES]) = (self.columns.into(), self.samples.to_string().into());
@@ -88,7 +89,8 @@ impl Identity {
 
     /// Renews the samples, so that updates do not wear them out. If that fails, the old ones stay.
     pub(crate) async fn sample(&mut self, client: &Client, rows: Covered<'_>) -> anyhow::Result<()> {
-        let (probe, is_first) = (Probe::new(client, rows.table), self.samples.is_empty());
+        let probe = Probe::new(client, rows.table);
+        let is_first = self.samples.is_empty();
         let Some(found) = probe.run(self.samples.take_again(client, rows)).await? else { return Ok(()) };
         self.columns = rows.columns;
         self.samples.merge(found);
@@ -172,7 +174,8 @@ impl Identity {
         let is_comparable = (0..MAX_TRANSACTION_AGE).contains(&storage.xmin.saturating_sub(self.xmin))
             && self.has_relation(storage, relation.file);
         let Some(name) = relation.readable_name.as_deref().filter(|_| is_comparable) else { return Ok(false) };
-        let (oid, xid) = (relation.file.oid, self.xmin.rem_euclid(1 << 32));
+        let oid = relation.file.oid;
+        let xid = self.xmin.rem_euclid(1 << 32);
         Ok(probe.exists(name, &format!("s.tableoid = {oid} AND age(s.xmin) > age('{xid}'::xid)")).await? == Some(true))
     }
 
@@ -196,7 +199,8 @@ pub(crate) fn hash_columns(columns: &[ResultColumn]) -> u32 {
 
 /// `None` if there is no row at all.
 async fn is_any_row_covered(client: &Client, rows: Covered<'_>) -> anyhow::Result<Option<bool>> {
-    let (all, covered) = (format!("SELECT 1 FROM {} s", rows.table.relation), rows.condition());
+    let all = format!("SELECT 1 FROM {} s", rows.table.relation);
+    let covered = rows.condition();
     let select =
         format!("SELECT CASE WHEN EXISTS ({all} WHERE {covered}) THEN true WHEN EXISTS ({all}) THEN false END");
     Ok(client.query_typed_one(&select, &[]).await?.try_get(0)?)

@@ -52,9 +52,12 @@ async fn describe_by_queries(client: &Client, relation: &str) -> Result<Vec<Resu
     let select = format!(
         "SELECT base.* FROM unnest(({types})) WITH ORDINALITY u (type, n), LATERAL ({BASE_TYPE}) base ORDER BY n"
     );
-    let (mut columns, mut modified) = (Vec::new(), Vec::new());
+    let mut columns = Vec::new();
+    let mut modified = Vec::new();
     for (name, row) in names.into_iter().zip(client.query_typed(&select, &[]).await?) {
-        let (oid, type_name, takes_modifier): (_, _, bool) = (row.try_get(0)?, row.try_get(1)?, row.try_get(2)?);
+        let oid = row.try_get(0)?;
+        let type_name = row.try_get(1)?;
+        let takes_modifier: bool = row.try_get(2)?;
         let built_in = Sql::from_oid(oid);
         modified.extend((built_in.is_some() && takes_modifier).then_some(columns.len()));
         let sql_type = built_in.unwrap_or_else(|| Sql::new(type_name, oid, Kind::Simple, String::new()));

@@ -57,7 +57,8 @@ impl Samples {
     }
 
     pub(crate) async fn first_row(client: &Client, rows: Covered<'_>) -> anyhow::Result<Self> {
-        let (id, relation) = (rows.id, &rows.table.relation);
+        let id = rows.id;
+        let relation = &rows.table.relation;
         select(client, rows, &format!("{id} = (SELECT min({id}) FROM {relation} s)")).await
     }
 
@@ -130,7 +131,8 @@ async fn has_expressions(client: &Client, table: &Table) -> anyhow::Result<bool>
 
 /// A join can repeat an id, so its rows have one hash.
 async fn select(client: &Client, rows: Covered<'_>, condition: &str) -> anyhow::Result<Samples> {
-    let (id, relation) = (rows.id, &rows.table.relation);
+    let id = rows.id;
+    let relation = &rows.table.relation;
     let select =
         format!("SELECT {id}::int8, min(hashtext(ROW(s.*)::text)) FROM {relation} s WHERE {condition} GROUP BY 1");
     let found = client.query_typed(&select, &[]).await?;

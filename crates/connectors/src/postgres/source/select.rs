@@ -188,7 +188,9 @@ impl Order {
     /// Selects `columns` of the rows after a place, in order. Each row ends with the two columns of its own place.
     /// `horizon` bounds the first column of the order: it is the last id, or the end of the timestamps.
     pub(crate) fn select(&self, relation: &str, columns: &str, after: Place, horizon: i64) -> String {
-        let (mut conditions, mut keys, mut bounds) = (Vec::new(), Vec::new(), Vec::new());
+        let mut conditions = Vec::new();
+        let mut keys = Vec::new();
+        let mut bounds = Vec::new();
         if let Some(timestamp) = &self.timestamp {
             conditions.push(format!("{timestamp} < {}", timestamp_literal(horizon)));
             keys.push(timestamp.as_str());
@@ -209,7 +211,8 @@ impl Order {
                  ELSE {NEGATIVE_INFINITY_MICROS} END"
             )
         });
-        let (micros, id) = (micros.as_deref().unwrap_or("NULL"), self.incrementing.as_deref().unwrap_or("NULL"));
+        let micros = micros.as_deref().unwrap_or("NULL");
+        let id = self.incrementing.as_deref().unwrap_or("NULL");
         let clauses = match self.is_bulk() {
             true => String::new(),
             false => format!("WHERE {} ORDER BY {}", conditions.join(" AND "), keys.join(", ")),

@@ -72,7 +72,8 @@ impl Storage {
     pub(crate) async fn of_rows(client: &Client, table: &Table, id: &str, condition: &str) -> anyhow::Result<Self> {
         let select = format!("SELECT {id} FROM {} s WHERE {id}::text <> {ID_MARK} AND {condition}", table.relation);
         let explain = format!("EXPLAIN (VERBOSE, COSTS OFF, FORMAT JSON) {select}");
-        let (mut schemas, mut names) = (Vec::new(), Vec::new());
+        let mut schemas = Vec::new();
+        let mut names = Vec::new();
         for message in client.simple_query(&explain).await? {
             if let SimpleQueryMessage::Row(row) = message {
                 (schemas, names) = scanned(row.try_get(0)?.unwrap_or_default()).into_iter().unzip();

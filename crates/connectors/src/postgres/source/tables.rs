@@ -94,7 +94,8 @@ impl Selection {
         if !self.exclusions.is_empty() {
             self.exclusions.observe(storage::server(client).await?.cluster, &catalog, offsets, batch)?;
         }
-        let (mut tables, mut missing) = (BTreeMap::new(), self.whitelist.clone());
+        let mut tables = BTreeMap::new();
+        let mut missing = self.whitelist.clone();
         for (Listed { oid, parent, name }, row) in catalog.into_iter().zip(&rows) {
             if !row.try_get::<_, bool>("passes")? {
                 continue;

@@ -50,7 +50,8 @@ impl Moment {
         };
         let mut parts = date.splitn(3, ['-', '/']);
         let year = digits(parts.next()?, 4, 9)?;
-        let (month, day) = (digits(parts.next()?, 1, 2)?, digits(parts.next()?, 1, 2)?);
+        let month = digits(parts.next()?, 1, 2)?;
+        let day = digits(parts.next()?, 1, 2)?;
         let year = if is_before_christ { 1 - year } else { year };
         let date = Date::new(year.rem_euclid(CYCLE_YEARS) as i16, month as i8, day as i8).ok()?;
         let days = date.duration_since(EPOCH).as_secs() / SECONDS_PER_DAY + year.div_euclid(CYCLE_YEARS) * CYCLE_DAYS;
@@ -96,7 +97,9 @@ impl Moment {
         let date = EPOCH + SignedDuration::from_secs(self.days.rem_euclid(CYCLE_DAYS) * SECONDS_PER_DAY);
         let year = i64::from(date.year()) + self.days.div_euclid(CYCLE_DAYS) * CYCLE_YEARS;
         let (year, era) = if year > 0 { (year, "") } else { (1 - year, " BC") };
-        let (month, day, mut text) = (date.month(), date.day(), String::with_capacity(40));
+        let month = date.month();
+        let day = date.day();
+        let mut text = String::with_capacity(40);
         match time {
             Some(time) => write!(text, "{year:04}-{month:02}-{day:02}T{time}{zone}{era}"),
             None => write!(text, "{year:04}-{month:02}-{day:02}{era}"),
@@ -113,7 +116,8 @@ impl TimeOfDay {
         let (clock, zone) = text.split_at(end);
         let (clock, fraction) = clock.split_once('.').map_or((clock, None), |(clock, rest)| (clock, Some(rest)));
         let mut parts = clock.splitn(3, ':');
-        let (hours, minutes) = (digits(parts.next()?, 1, 2)?, digits(parts.next()?, 2, 2)?);
+        let hours = digits(parts.next()?, 1, 2)?;
+        let minutes = digits(parts.next()?, 2, 2)?;
         let seconds = match parts.next() {
             Some(seconds) => digits(seconds, 2, 2)?,
             None => fraction.is_none().then_some(0)?,
@@ -129,7 +133,9 @@ impl TimeOfDay {
 /// Leaves the offset out.
 impl fmt::Display for TimeOfDay {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (seconds, mut fraction, mut width) = (self.nanos / NANOS_PER_SECOND, self.nanos % NANOS_PER_SECOND, 9);
+        let seconds = self.nanos / NANOS_PER_SECOND;
+        let mut fraction = self.nanos % NANOS_PER_SECOND;
+        let mut width = 9;
         write!(formatter, "{:02}:{:02}:{:02}", seconds / 3600, seconds / 60 % 60, seconds % 60)?;
         if fraction == 0 {
             return Ok(());

@@ -22,8 +22,11 @@ pub(crate) fn map_range(text: &str, convert: Convert<'_>) -> anyhow::Result<Stri
 pub(crate) fn map_row(text: &str, convert: &dyn Fn(usize, &str) -> anyhow::Result<String>) -> anyhow::Result<String> {
     // The server also skips a vertical tab, which `trim_ascii_start` would not.
     let Some(members) = text.trim_start().strip_prefix('(') else { return Ok(text.to_owned()) };
-    let (mut mapped, mut characters, mut index) = (String::from("("), members.chars().peekable(), 0);
-    let (mut member, mut is_in_quotes) = (None::<String>, false);
+    let mut mapped = String::from("(");
+    let mut characters = members.chars().peekable();
+    let mut index = 0;
+    let mut member = None::<String>;
+    let mut is_in_quotes = false;
     while let Some(character) = characters.next() {
         if !is_in_quotes && matches!(character, ',' | ')') {
             if let Some(member) = member.take() {
@@ -72,7 +75,8 @@ pub(crate) fn interval_fits(text: &str, type_modifier: i32) -> bool {
 
 /// The finest field that is not zero, if the interval is written as PostgreSQL prints it: `1 year 2 mons 04:05:06.7`.
 fn finest_field(text: &str) -> Option<usize> {
-    let (mut words, mut finest) = (text.split_whitespace(), 0);
+    let mut words = text.split_whitespace();
+    let mut finest = 0;
     while let Some(word) = words.next() {
         let field = if let [hours, minutes, seconds] = word.split(':').collect::<Vec<_>>()[..] {
             let is_used = |part: &&str| part.contains(|character| !matches!(character, '0' | '.' | '-' | '+'));
@@ -90,13 +94,16 @@ fn finest_field(text: &str) -> Option<usize> {
 
 /// `keyword` is the word that is no element unless it is quoted.
 fn map_elements(text: &str, delimiters: &str, keyword: &str, convert: Convert<'_>) -> anyhow::Result<String> {
-    let (mut mapped, mut characters) = (String::with_capacity(text.len()), text.chars().peekable());
+    let mut mapped = String::with_capacity(text.len());
+    let mut characters = text.chars().peekable();
     while characters.peek().is_some() {
         if let Some(delimiter) = characters.next_if(|next| delimiters.contains(*next) || next.is_ascii_whitespace()) {
             mapped.push(delimiter);
             continue;
         }
-        let (mut element, mut is_in_quotes, mut quoted_end) = (String::new(), false, None);
+        let mut element = String::new();
+        let mut is_in_quotes = false;
+        let mut quoted_end = None;
         while let Some(character) = characters.next_if(|next| is_in_quotes || !delimiters.contains(*next)) {
             match character {
                 '"' => is_in_quotes = !is_in_quotes,
@@ -141,7 +148,8 @@ mod tests {
 
     #[test]
     fn an_interval_needs_its_finest_field() {
-        let (day, second_1) = (INTERVAL_FIELDS[2] << 16 | 0xffff, 0x7fff << 16 | 1);
+        let day = INTERVAL_FIELDS[2] << 16 | 0xffff;
+        let second_1 = 0x7fff << 16 | 1;
         assert!(interval_fits("1 year 3 days 00:00:00", day) && !interval_fits("3 days 01:00:00", day));
         assert!(interval_fits("-00:00:01.50", second_1) && !interval_fits("00:00:01.55", second_1));
         assert!(interval_fits("PT1.5S", -1) && !interval_fits("PT1H", day) && !interval_fits("0.1234567 s", -1));

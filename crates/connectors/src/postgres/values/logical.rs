@@ -218,7 +218,8 @@ fn structured(fields: &Fields) -> String {
     if let Some(Value::String(special)) = fields.get("specialValue") {
         return special_value(special).unwrap_or(special).to_owned();
     }
-    let (part, has) = (|name| i128::from(integer(fields, name)), |name| fields.contains_key(name));
+    let part = |name| i128::from(integer(fields, name));
+    let has = |name| fields.contains_key(name);
     let date = has("year").then(|| format!("{:+05}-{:02}-{:02}", part("year"), part("month"), part("day")));
     let time = has("hour").then(|| {
         let time = clock(nanos_of((part("hour") * 60 + part("minute")) * 60 + part("second")) + part("nanos"));

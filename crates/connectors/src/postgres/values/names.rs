@@ -44,7 +44,8 @@ impl Case {
 
     /// Quotes `table`, `schema.table` or `database.schema.table`. A part in double quotes keeps its dots and its case.
     pub(crate) fn quote_table(self, name: &str) -> anyhow::Result<String> {
-        let (mut parts, mut rest) = (Vec::new(), name);
+        let mut parts = Vec::new();
+        let mut rest = name;
         loop {
             let (part, after) = match rest.strip_prefix('"') {
                 Some(quoted) => {

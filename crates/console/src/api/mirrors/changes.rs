@@ -53,7 +53,8 @@ pub struct Confirmed {
 }
 
 pub async fn assess(user: User, State(shared): State<Arc<Shared>>, Json(form): Json<Form>) -> Reply {
-    let (mut admin, settings) = (admin(&user, &form.name).await?, form.settings()?);
+    let mut admin = admin(&user, &form.name).await?;
+    let settings = form.settings()?;
     let started = shared.jobs.start(&user, Kind::Assessment, &form.name, |_| async move {
         let findings = setup::assess(&mut admin, settings).await?;
         Ok(json!({ "findings": findings }))
@@ -62,7 +63,8 @@ pub async fn assess(user: User, State(shared): State<Arc<Shared>>, Json(form): J
 }
 
 pub async fn create(user: User, State(shared): State<Arc<Shared>>, Json(form): Json<Form>) -> Reply {
-    let (mut admin, settings) = (admin(&user, &form.name).await?, form.settings()?);
+    let mut admin = admin(&user, &form.name).await?;
+    let settings = form.settings()?;
     let started = shared.jobs.start(&user, Kind::Setup, &form.name, |_| async move {
         let mut notices = Vec::<String>::new();
         setup::create(&mut admin, settings, &mut notices).await?;
@@ -72,7 +74,8 @@ pub async fn create(user: User, State(shared): State<Arc<Shared>>, Json(form): J
 }
 
 pub async fn update(user: User, State(shared): State<Arc<Shared>>, Json(form): Json<Form>) -> Reply {
-    let (mut admin, settings) = (admin(&user, &form.name).await?, form.settings()?);
+    let mut admin = admin(&user, &form.name).await?;
+    let settings = form.settings()?;
     let started = shared.jobs.start(&user, Kind::Setup, &form.name, |_| async move {
         let mut notices = Vec::<String>::new();
         setup::update(&mut admin, settings, &mut notices).await?;
@@ -103,7 +106,9 @@ pub async fn verify(user: User, State(shared): State<Arc<Shared>>, Json(wanted):
     let started = shared.jobs.start(&user, Kind::Verification, &name, |progress| async move {
         let show = |left: usize| progress.show(&format!("{left} partition(s) are left"));
         let compared = compare(&mut admin, topics.as_deref().unwrap_or(TopicPattern::ALL), TIMEOUT, show).await?;
-        let (mut equal, mut records, mut notices) = (0, 0, compared.omissions);
+        let mut equal = 0;
+        let mut records = 0;
+        let mut notices = compared.omissions;
         for ((topic, index), Compared { found, problem }) in compared.partitions {
             match problem {
                 Some(problem) => notices.push(format!("partition {topic}-{index}: {problem}")),

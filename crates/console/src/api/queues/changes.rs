@@ -124,7 +124,8 @@ pub async fn redrive(user: User, State(shared): State<Arc<Shared>>, Json(wanted)
         allowed_topics: wanted.allowed_topics,
         allows_compacted: wanted.allow_compacted,
     };
-    let (mut admin, clients) = (user.cluster.admin().await?, user.cluster.clients());
+    let mut admin = user.cluster.admin().await?;
+    let clients = user.cluster.clients();
     // A user without rights on the queue gets no job.
     queues::settings(&mut admin, &name).await?;
     let kind = if dry_run { Kind::RedrivePreview } else { Kind::Redrive };

@@ -21,7 +21,8 @@ impl GroupCoordinator {
         let group = match self.require_consumer_group(group_id) {
             Ok(group) => group,
             Err(error) => {
-                let (error_code, error_message) = (error.code.code(), Some(error.message.into()));
+                let error_code = error.code.code();
+                let error_message = Some(error.message.into());
                 return make!(DescribedGroup { group_id: group_id.into(), error_code, error_message });
             }
         };

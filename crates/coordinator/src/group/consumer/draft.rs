@@ -50,7 +50,8 @@ impl Draft<'_> {
 
     /// A returning static member may enter a full group.
     pub fn check_capacity(&self, member_id: &str, instance_id: Option<&str>) -> Result<(), GroupError> {
-        let (members, max_size) = (&self.group.members, self.config.max_size);
+        let members = &self.group.members;
+        let max_size = self.config.max_size;
         if members.len() < max_size
             || members.contains_key(member_id)
             || self.group.static_member(instance_id).is_some()

@@ -167,7 +167,8 @@ impl World {
             let assignment = embedded::encode_assignment(&member, &self.topics());
             make!(SyncGroupRequestAssignment { member_id: member_id.as_str().into(), assignment })
         });
-        let (member_id, assignments) = (member_id.into(), assignments.collect());
+        let member_id = member_id.into();
+        let assignments = assignments.collect();
         let request = make!(SyncGroupRequest { group_id: "g".into(), member_id, generation_id, assignments });
         ServiceEvent::Classic(GroupEvent::SyncGroup { token, request })
     }

@@ -102,7 +102,8 @@ impl GroupCoordinator {
     }
 
     fn lagging_members(&self, group_id: &str, group: &dyn Converging, since_ms: u64, now: Now) -> Vec<Blocker> {
-        let (cluster, age_ms) = ((self.consumers.cluster)(), now.monotonic_ms.saturating_sub(since_ms));
+        let cluster = (self.consumers.cluster)();
+        let age_ms = now.monotonic_ms.saturating_sub(since_ms);
         let blockers = group.lagging(group_id).into_iter().filter_map(|lagging| {
             let member = group.participant(lagging.member_id)?;
             let (step, timeout, timeout_ms, timer) = match lagging.revocation {
@@ -127,7 +128,8 @@ impl GroupCoordinator {
 impl fmt::Display for Blocker {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { member, step, waited_ms, timeout, left_ms } = self;
-        let (waited, left) = (Span(*waited_ms), Span(*left_ms));
+        let waited = Span(*waited_ms);
+        let left = Span(*left_ms);
         write!(formatter, "{member} has yet to {step}, for {waited} now; {timeout} ends in {left}")
     }
 }

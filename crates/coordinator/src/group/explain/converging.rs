@@ -168,7 +168,9 @@ impl GroupCoordinator {
         }
         let Some(start) = self.history.rebalance_mut(&group_id).map(|it| it.last_unsettled.clone()) else { return };
         let Some(group) = self.converging_group(&group_id) else { return };
-        let (epoch, members, unsettled) = (group.epoch(), group.size(), group.unsettled(&start).cloned());
+        let epoch = group.epoch();
+        let members = group.size();
+        let unsettled = group.unsettled(&start).cloned();
         match (unsettled, self.history.rebalance_mut(&group_id)) {
             (Some(member_id), Some(rebalance)) => rebalance.last_unsettled = member_id,
             _ => self.history.finish(&group_id, false, epoch, members, now),

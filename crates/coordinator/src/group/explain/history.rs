@@ -240,7 +240,8 @@ impl Client {
     /// A member that left sooner than its `max.poll.interval.ms` after it joined has not exceeded it.
     fn explain_return(&mut self, now_ms: u64) -> Option<Reason> {
         let (left_ms, last) = self.disturbances.back_mut().filter(|(_, reason)| *reason == Reason::Left(None))?;
-        let (away_ms, max_poll_interval_ms) = (now_ms.saturating_sub(*left_ms), self.member.rebalance_timeout_ms);
+        let away_ms = now_ms.saturating_sub(*left_ms);
+        let max_poll_interval_ms = self.member.rebalance_timeout_ms;
         let interval_ms = u64::try_from(max_poll_interval_ms).ok().filter(|ms| *ms > 0)?;
         if away_ms >= QUIET_MS || self.joined_ms.is_some_and(|joined_ms| *left_ms < joined_ms + interval_ms) {
             return None;

@@ -52,7 +52,8 @@ impl Refusals {
     /// A clause about the series, if it goes on and has lasted `min_ms`.
     pub fn describe(&self, min_ms: u64, now_ms: u64) -> Option<String> {
         let Self { latest, count, first_ms, last_ms, .. } = self;
-        let (lasted, ago) = (Span(last_ms.saturating_sub(*first_ms)), Span(now_ms.saturating_sub(*last_ms)));
+        let lasted = Span(last_ms.saturating_sub(*first_ms));
+        let ago = Span(now_ms.saturating_sub(*last_ms));
         (*count >= MIN_REPEATED && lasted.0 >= min_ms && ago.0 < PAUSE_MS)
             .then(|| format!("{count} times in {lasted}, last {ago} ago: {latest}"))
     }

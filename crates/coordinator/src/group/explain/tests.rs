@@ -42,7 +42,8 @@ impl World {
             protocol_type: "connect".into(),
             protocols: vec![make!(JoinGroupRequestProtocol { name: protocol.into() })],
         });
-        let (caller, new_member) = (caller(client), Uuid([0; 16]));
+        let caller = caller(client);
+        let new_member = Uuid([0; 16]);
         self.send(|_, token| ServiceEvent::Classic(GroupEvent::JoinGroup { token, caller, request, new_member }));
     }
 
@@ -71,7 +72,9 @@ impl World {
     }
 
     fn share_beat(&mut self, member: &str, member_epoch: i32) {
-        let (group_id, member_id, subscribed_topic_names) = ("g".into(), member.into(), Some(vec!["t".into()]));
+        let group_id = "g".into();
+        let member_id = member.into();
+        let subscribed_topic_names = Some(vec!["t".into()]);
         let request = make!(ShareGroupHeartbeatRequest { group_id, member_id, member_epoch, subscribed_topic_names });
         self.send(|_, token| ServiceEvent::Share(token, ShareEvent::Heartbeat { caller: caller(member), request }));
     }
@@ -200,7 +203,8 @@ fn only_a_client_that_disturbs_its_group_again_and_again_is_reported() {
             world.classic_sync(client, 2 * round + 1);
             for _ in 0..2 {
                 world.advance(stay_ms / 2);
-                let (member_id, generation_id) = (format!("{client}{ZERO}").into(), 2 * round + 1);
+                let member_id = format!("{client}{ZERO}").into();
+                let generation_id = 2 * round + 1;
                 let request = make!(HeartbeatRequest { group_id: "g".into(), member_id, generation_id });
                 world.send(|_, token| ServiceEvent::Classic(GroupEvent::Heartbeat { token, request }));
             }

@@ -26,7 +26,8 @@ pub(super) struct Target {
 impl Target {
     /// Lets a new member share some partitions of `peer`, which has the same subscription. Visits no other member.
     pub fn add_beside(&mut self, member_id: &str, peer: &str) {
-        let (partitions, others) = (&self.members[peer], self.members.len());
+        let partitions = &self.members[peer];
+        let others = self.members.len();
         let count = partitions.len().div_ceil(others + 1);
         let first = (others * count).checked_rem(partitions.len()).unwrap_or(0);
         let shared = partitions.iter().cycle().skip(first).take(count).copied().collect();

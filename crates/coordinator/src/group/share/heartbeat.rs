@@ -32,7 +32,8 @@ impl GroupCoordinator {
         now: Now,
         records: &mut Records,
     ) -> Result<Response, GroupError> {
-        let (group_id, member_id) = (request.group_id.as_str(), request.member_id.as_str());
+        let group_id = request.group_id.as_str();
+        let member_id = request.member_id.as_str();
         let cluster = (self.consumers.cluster)();
         let config = cluster.share_config(group_id);
         self.check_share_heartbeat(request, config.max_size)?;
@@ -41,14 +42,17 @@ impl GroupCoordinator {
             return Ok(make!(Response { member_id: Some(member_id.into()), member_epoch: LEAVE_EPOCH }));
         }
 
-        let (new_group, new_member) = (ShareGroup::default(), Member::default());
+        let new_group = ShareGroup::default();
+        let new_member = Member::default();
         let group = self.shares.groups.get(group_id).unwrap_or(&new_group);
         let member = group.members.get(member_id).unwrap_or(&new_member);
         let metadata = updated_metadata(&member.metadata, caller, request);
         let previous = self.shares.targets.remove(group_id).filter(|target| target.is_for(group));
         let context = Context { cluster: &cluster, config, now_ms: now.monotonic_ms };
         let target = group.target(previous, (member_id, &metadata.topics), &context, records);
-        let (current, epoch, partitions) = (&member.assignment, target.metadata.epoch, &target.members[member_id]);
+        let current = &member.assignment;
+        let epoch = target.metadata.epoch;
+        let partitions = &target.members[member_id];
         if metadata != member.metadata {
             records.push(ShareGroupRecord::Member(member_id.to_owned(), Some(metadata)));
         }
@@ -81,8 +85,9 @@ impl GroupCoordinator {
 
     fn check_share_heartbeat(&self, request: &Request, max_size: usize) -> Result<(), GroupError> {
         validate(request).map_err(|message| GroupError::new(ErrorCode::InvalidRequest, message))?;
-        let (group_id, member_id, epoch) =
-            (request.group_id.as_str(), request.member_id.as_str(), request.member_epoch);
+        let group_id = request.group_id.as_str();
+        let member_id = request.member_id.as_str();
+        let epoch = request.member_epoch;
         if epoch == JOIN_EPOCH && self.share_group_or_new(group_id)?.is_none() {
             return Ok(());
         }

@@ -53,7 +53,8 @@ impl ShareGroups {
             return Ok(state.snapshot().encode());
         }
 
-        let (update, state) = (update()?, group.state(partition).ok_or(ErrorCode::FencedStateEpoch)?);
+        let update = update()?;
+        let state = group.state(partition).ok_or(ErrorCode::FencedStateEpoch)?;
         if owner == stored.owner && sequence <= stored.sequence {
             return Ok(Vec::new());
         }
@@ -164,7 +165,8 @@ impl ShareGroup {
 }
 
 fn offset(group_id: &str, group: &ShareGroup, partition: TopicPartition, now: Now) -> ShareOffset {
-    let (stored, state) = (&group.partitions[&partition], group.state(partition));
+    let stored = &group.partitions[&partition];
+    let state = group.state(partition);
     ShareOffset {
         group_id: group_id.to_owned(),
         partition,

@@ -75,7 +75,8 @@ impl World {
 
     /// A new coordinator loads the compacted log.
     fn failover(&mut self) {
-        let (mut seen, cluster) = (BTreeSet::new(), Arc::clone(&self.cluster));
+        let mut seen = BTreeSet::new();
+        let cluster = Arc::clone(&self.cluster);
         let newest = self.log.drain(..).rev().filter(|it| seen.insert(it.key.to_vec()) && it.value.is_some());
         let mut log: Vec<_> = newest.collect();
         log.reverse();
@@ -94,7 +95,8 @@ impl World {
     /// The member does not get this response. Empty `topics` keep the subscription.
     fn request(&mut self, member: &str, member_epoch: i32, topics: &str) -> ShareGroupHeartbeatResponse {
         let names = (!topics.is_empty()).then(|| topics.chars().map(|name| name.to_string().into()).collect());
-        let (group_id, member_id) = ("g".into(), member.into());
+        let group_id = "g".into();
+        let member_id = member.into();
         let request =
             make!(ShareGroupHeartbeatRequest { group_id, member_id, member_epoch, subscribed_topic_names: names });
         let caller = Caller { version: 1, client_id: "client".into(), client_host: "/host".into() };

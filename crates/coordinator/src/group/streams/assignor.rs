@@ -194,7 +194,8 @@ struct Actives<'a> {
 
 impl<'a> Actives<'a> {
     fn new(processes: &'a Processes<'a>, tasks: usize) -> Self {
-        let (quota, extra) = (tasks / processes.of.len(), tasks % processes.of.len());
+        let quota = tasks / processes.of.len();
+        let extra = tasks % processes.of.len();
         // A process's turn for another extra task comes at the fraction of its members that already have one.
         let mut turns = Vec::new();
         for (process, members) in processes.members.iter().enumerate() {
@@ -323,7 +324,8 @@ impl<'a> Standbys<'a> {
 
     /// Warm copies are placed first, so that cold ones do not take their room.
     fn place(&mut self, slots: &mut [Slot]) {
-        let (processes, copies) = (self.processes, self.copies);
+        let processes = self.processes;
+        let copies = self.copies;
         for slot in slots.iter_mut().filter(|slot| slot.is_stateful) {
             for (_, member) in slot.warm.clone() {
                 let process = processes.of[member];
@@ -344,7 +346,8 @@ impl<'a> Standbys<'a> {
 
     /// A process's part of the total load, rounded down and rounded up.
     fn share(&self, process: usize) -> [usize; 2] {
-        let (scaled, members) = (self.total * self.processes.members[process].len(), self.processes.of.len());
+        let scaled = self.total * self.processes.members[process].len();
+        let members = self.processes.of.len();
         [scaled / members, scaled.div_ceil(members)]
     }
 

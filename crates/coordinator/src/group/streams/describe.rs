@@ -19,11 +19,13 @@ impl GroupCoordinator {
         let group = match self.require_streams_group(group_id) {
             Ok(group) => group,
             Err(error) => {
-                let (error_code, error_message) = (error.code.code(), Some(error.message.into()));
+                let error_code = error.code.code();
+                let error_message = Some(error.message.into());
                 return make!(DescribedGroup { group_id: group_id.into(), error_code, error_message });
             }
         };
-        let (cluster, topology) = ((self.consumers.cluster)(), group.topology.clone().unwrap_or_default());
+        let cluster = (self.consumers.cluster)();
+        let topology = group.topology.clone().unwrap_or_default();
         let is_ready = self.streams.partitioning(group_id, &topology, &cluster).is_ok_and(|it| it.obstacle.is_none());
         let reported = |member_id| self.streams.volatile.get(group_id)?.reported.get(member_id);
         make!(DescribedGroup {

@@ -50,7 +50,8 @@ impl GroupCoordinator {
         };
         self.observe_heartbeat(&heartbeat, outcome.as_ref().map(|(decision, _)| !decision.records.is_empty()), now);
         let (decision, result) = outcome.unwrap_or_else(|error| {
-            let (error_code, error_message) = (error.code.code(), Some(error.message.into()));
+            let error_code = error.code.code();
+            let error_message = Some(error.message.into());
             let response = make!(Response { error_code, error_message });
             (Decision::nothing(), StreamsHeartbeat { response, ..StreamsHeartbeat::default() })
         });
@@ -63,7 +64,8 @@ impl GroupCoordinator {
         request: &Request,
         now: Now,
     ) -> Result<(Decision, StreamsHeartbeat), GroupError> {
-        let (group_id, member_id) = (request.group_id.as_str(), request.member_id.as_str());
+        let group_id = request.group_id.as_str();
+        let member_id = request.member_id.as_str();
         let cluster = (self.consumers.cluster)();
         let config = cluster.streams_config(group_id);
         let sent_topology = request.topology.as_ref().map(request::topology).transpose()?;
@@ -118,7 +120,8 @@ impl GroupCoordinator {
     }
 
     fn leave_streams_group(&mut self, request: &Request, now: Now) -> Result<(Decision, StreamsHeartbeat), GroupError> {
-        let (group_id, member_id) = (request.group_id.as_str(), request.member_id.as_str());
+        let group_id = request.group_id.as_str();
+        let member_id = request.member_id.as_str();
         let mut group = self.require_streams_group(group_id)?.clone();
         group.member(group_id, member_id, request.instance_id.as_deref())?;
         if request.member_epoch == STATIC_LEAVE_EPOCH {
@@ -127,7 +130,8 @@ impl GroupCoordinator {
             group = group.without_member(member_id, now.wall_clock);
         }
         self.streams.volatile.entry(group_id.to_owned()).or_default().record_shutdown(request);
-        let (member_id, member_epoch) = (request.member_id.clone(), request.member_epoch);
+        let member_id = request.member_id.clone();
+        let member_epoch = request.member_epoch;
         let response = make!(Response { member_id, member_epoch, status: Some(Vec::new()) });
         let decision = Decision { records: self.streams.changes(group_id, &group), ..Decision::nothing() };
         Ok((decision, StreamsHeartbeat { response, ..StreamsHeartbeat::default() }))
@@ -141,8 +145,9 @@ fn identify(
     owned: Option<&Tasks>,
     config: &StreamsConfig,
 ) -> Result<bool, GroupError> {
-    let (group_id, member_id, instance_id) =
-        (request.group_id.as_str(), request.member_id.as_str(), request.instance_id.as_deref());
+    let group_id = request.group_id.as_str();
+    let member_id = request.member_id.as_str();
+    let instance_id = request.instance_id.as_deref();
     if request.member_epoch != JOIN_EPOCH {
         let member = group.member(group_id, member_id, instance_id)?;
         // A member that has missed a response still owns the standby of a task that has become active on it.
@@ -289,7 +294,8 @@ impl Step<'_> {
 
     /// Moves the member one step towards its target, and extends its session.
     fn reconcile(&mut self, owned: Option<&Tasks>) {
-        let (group_id, member_id) = (self.request.group_id.as_str(), self.request.member_id.as_str());
+        let group_id = self.request.group_id.as_str();
+        let member_id = self.request.member_id.as_str();
         let revocation = Timer::streams_revocation(group_id, member_id);
         if let Some(next) = self.group.next_assignment(member_id, owned) {
             self.timers.cancel(&revocation);

@@ -176,8 +176,8 @@ fn subtopology(sent: &wire::Subtopology) -> Result<Subtopology, String> {
     let are_within =
         |indexes: &[i16], count| indexes.iter().all(|index| usize::try_from(*index).is_ok_and(|it| it < count));
     let groups = sent.copartition_groups.iter().map(|group| {
-        let (source_topics, repartition_source_topics) =
-            (group.source_topics.clone(), group.repartition_source_topics.clone());
+        let source_topics = group.source_topics.clone();
+        let repartition_source_topics = group.repartition_source_topics.clone();
         let is_valid = are_within(&source_topics, sent.source_topics.len())
             && are_within(&repartition_source_topics, sent.repartition_source_topics.len());
         let group = is_valid.then_some(CopartitionGroup { source_topics, repartition_source_topics });

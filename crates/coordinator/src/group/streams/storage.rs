@@ -48,7 +48,8 @@ impl StreamsGroups {
     /// A large decision spans several batches, and a failover may keep only the first of them. The group epoch is written
     /// first and the assignment epoch after all targets, so an incomplete target assignment is computed again.
     pub(super) fn changes(&self, group_id: &str, new: &StreamsGroup) -> Vec<LogRecord> {
-        let (old, no_members) = (self.stored.get(group_id), Members::default());
+        let old = self.stored.get(group_id);
+        let no_members = Members::default();
         let old_members = old.map_or(&no_members, |old| &old.members);
         let mut records = Vec::new();
         if old.is_none_or(|old| old.metadata != new.metadata) {

@@ -60,7 +60,8 @@ proptest! {
         let queue = Queue { config, ..Queue::new(8) };
         let mut model = Model { queue, records: BTreeMap::new(), end: 0, totals: Totals::default(), log_offsets: 0..8 };
         for step in steps {
-            let (version, progress) = (model.queue.partition.version(), model.progress());
+            let version = model.queue.partition.version();
+            let progress = model.progress();
             model.run(&step);
             model.compare();
             let is_outside_change = matches!(step, Step::Append { .. } | Step::CompactBatch(_) | Step::FailOver { .. });
@@ -87,7 +88,8 @@ fn config() -> impl Strategy<Value = ShareConfig> {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let (member, rarely) = (|| select(vec!["a", "b"]), || proptest::bool::weighted(0.2));
+    let member = || select(vec!["a", "b"]);
+    let rarely = || proptest::bool::weighted(0.2);
     let kinds = vec(select(vec![Accept, Release, Release, Reject, Renew, Gap]), 1..4);
     prop_oneof![
         5 => (1..9_i64, rarely()).prop_map(|(records, is_aborted)| Step::Append { records, is_deliverable: !is_aborted }),
@@ -144,14 +146,17 @@ impl Model {
     /// A member gets the first available records. The model predicts their number unless some have failed repeatedly.
     fn fetch(&mut self, member: &str, max_records: i64, is_exact: bool) {
         self.delete_records(0);
-        let (present, log_end) = (self.deliverable(), self.queue.log.last().map_or(0, |batch| batch.offsets.end.0));
+        let present = self.deliverable();
+        let log_end = self.queue.log.last().map_or(0, |batch| batch.offsets.end.0);
         if self.queue.partition.next_offset(&self.queue.config).is_some() {
             self.finish(|offset, state| {
                 *state == State::Available && offset < log_end && !present.contains_key(&offset)
             });
         }
         let mut room = self.queue.config.max_unfinished() - self.records.len() as i64;
-        let (mut expected, mut last_batch, mut last_new_batch) = (Vec::new(), None, None);
+        let mut expected = Vec::new();
+        let mut last_batch = None;
+        let mut last_new_batch = None;
         let locked = self.find(|state| matches!(state, State::Acquired { .. } | State::Archiving(_)));
         let mut free_locks = self.queue.config.max_record_locks - locked.len() as i64;
         for (&offset, &batch) in &present {
@@ -170,7 +175,8 @@ impl Model {
             (free_locks, room) = (free_locks - 1, room - i64::from(is_new));
             expected.push((offset, count));
         }
-        let (acquired, limit) = (self.queue.fetch(member, max_records, is_exact), self.queue.config.delivery_limit);
+        let acquired = self.queue.fetch(member, max_records, is_exact);
+        let limit = self.queue.config.delivery_limit;
         if expected.iter().any(|(_, count)| *count >= limit.clamp(2, 3)) {
             expected.truncate(acquired.len().max(1));
         }
@@ -227,7 +233,8 @@ impl Model {
         {
             self.log_offsets.end = lost.offsets.start.0;
         }
-        let (log_end, now_ms) = (self.log_offsets.end, self.queue.now.monotonic_ms);
+        let log_end = self.log_offsets.end;
+        let now_ms = self.queue.now.monotonic_ms;
         self.queue.fail_over(log_end, 0);
         assert_eq!(self.queue.partition.version() > 0, log_end < self.end, "a truncation must be stored");
         self.end = self.end.min(log_end);
@@ -242,7 +249,8 @@ impl Model {
     }
 
     fn release(&mut self, offset: i64) {
-        let (count, config) = (self.records[&offset].1, &self.queue.config);
+        let count = self.records[&offset].1;
+        let config = &self.queue.config;
         match (1..count).fold(config.backoff_ms as u64, |ms, _| 2 * ms).min(MAX_BACKOFF_MS) {
             _ if count == config.delivery_limit => self.archive(offset, Cause::DeliveryLimit),
             0 => self.set(offset, State::Available),

@@ -27,7 +27,8 @@ fn read_all(reader: &LogReader, mut offset: Offset) -> Vec<u8> {
 
 /// Checks that a recovered log is in one of the allowed states. Returns the model of that state.
 pub fn check_recovered(log: &Log, allowed: &Allowed) -> Model {
-    let (start, end) = (log.log_start_offset().value(), log.log_end_offset().value());
+    let start = log.log_start_offset().value();
+    let end = log.log_end_offset().value();
     let mut model = allowed.model.clone();
     if allowed.may_be_empty && start == end {
         // The log may still have the producer state of earlier batches.
@@ -61,7 +62,8 @@ pub fn check_recovered(log: &Log, allowed: &Allowed) -> Model {
 
 /// Checks that the result of a compaction is valid, and updates the model to it.
 pub fn apply_compaction(log: &Log, model: &mut Model, cleaning: Cleaning) {
-    let (start, end) = (model.start, model.end);
+    let start = model.start;
+    let end = model.end;
     let read = read_all(&log.reader(), log.log_start_offset());
     let mut found: BTreeMap<i64, Batch> = batches(&read)
         .map(|batch| Batch::of(Bytes::copy_from_slice(batch.expect("whole batches").bytes)))
@@ -164,8 +166,10 @@ pub fn check_corrupt_recovery(
     corrupt_batch: (i64, i64),
     is_first_start: bool,
 ) -> Result<(), StorageError> {
-    let (log, report) = (&loaded.log, &loaded.recovery);
-    let (start, end) = (log.log_start_offset().value(), log.log_end_offset().value());
+    let log = &loaded.log;
+    let report = &loaded.recovery;
+    let start = log.log_start_offset().value();
+    let end = log.log_end_offset().value();
     if end < allowed.min_end {
         assert!(
             end <= corrupt_batch.0 || start == end,

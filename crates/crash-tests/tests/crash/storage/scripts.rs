@@ -301,7 +301,8 @@ fn truncating_a_corrupt_batch_leaves_no_unreported_gap() {
 /// during the reset must leave either an empty log or one that is still reported as corrupt.
 #[test]
 fn a_corrupt_log_stays_corrupt_until_its_reset_completes() {
-    let (mut seed, mut power_fails_at) = (0, 1);
+    let mut seed = 0;
+    let mut power_fails_at = 1;
     while seed < 4 {
         let disk = mount(seed);
         let log_dir = open();
@@ -309,7 +310,8 @@ fn a_corrupt_log_stays_corrupt_until_its_reset_completes() {
         (0..8).for_each(|_| append(&mut log).expect("appended"));
         log.flush().expect("flushed");
         checkpoint(&log_dir, &log);
-        let (directory, segments) = (log.directory().to_owned(), log.segments());
+        let directory = log.directory().to_owned();
+        let segments = log.segments();
         drop((log, log_dir));
         for lost in [&segments[0], &segments[segments.len() - 1]] {
             fs::remove_file(directory.join(format!("{:020}.log", lost.base_offset.value()))).expect("the file exists");
@@ -326,7 +328,8 @@ fn a_corrupt_log_stays_corrupt_until_its_reset_completes() {
         drop((loaded, log_dir));
         disk.lose_power();
         let (_, loaded) = load(&disk);
-        let (start, end) = (loaded.log.log_start_offset(), loaded.log.log_end_offset());
+        let start = loaded.log.log_start_offset();
+        let end = loaded.log.log_end_offset();
         let context = format!("disk {seed}, power failure {power_fails_at}: {start}..{end}, {:?}", loaded.recovery);
         let is_new = start == Offset(0) && end <= Offset(1);
         assert!(is_new || loaded.recovery.hole_from.is_some(), "{context}");
@@ -523,7 +526,8 @@ fn an_interrupted_compaction_swap_keeps_the_last_record_of_each_key() {
 }
 
 fn compact(log: &mut Log) -> Result<(), CleaningError> {
-    let (now, committed) = (TimestampMs(2000), log.log_end_offset());
+    let now = TimestampMs(2000);
+    let committed = log.log_end_offset();
     let range = cleanable_range(&log.cleaning_facts(committed, None)?, None, now);
     let map = OffsetMapLimits { bytes: 101 * 24, load_factor: 1.0 };
     let mut pass = log.begin_cleaning(range, committed, CleanerOptions { map, io_buffer_bytes: 4000 }, now);
@@ -559,12 +563,14 @@ fn truncated_records_never_replace_later_appends() {
         disk.lose_power();
         let (_, loaded) = load(&disk);
         let found = loaded.log.reader();
-        let (start, end) = (loaded.log.log_start_offset().value(), loaded.log.log_end_offset().value());
+        let start = loaded.log.log_start_offset().value();
+        let end = loaded.log.log_end_offset().value();
         assert!(start <= kept || acknowledged.is_err(), "disk {seed}, power failure {power_fails_at}: {start}..{end}");
         for offset in start..end {
             let limits = ReadLimits { max_bytes: 1, end_offset: Offset(i64::MAX), at_least_one_batch: true };
             let read = found.read(Offset(offset), limits).expect("readable");
-            let (old, new) = (batch(offset), batch_of(offset, 3000, 90));
+            let old = batch(offset);
+            let new = batch_of(offset, 3000, 90);
             let is_new = read == new && offset >= kept;
             let context = format!("disk {seed}, power failure {power_fails_at}, offset {offset}");
             assert!(is_new || read == old, "{context}: unknown bytes");
@@ -626,7 +632,8 @@ fn a_move_leaves_one_log_whenever_the_power_fails() {
 /// Returns whether the move ended before the power failed.
 fn check_move(seed: u64, power_fails_at: u64) -> bool {
     let disk = mount(seed);
-    let (log_dir, other) = (open(), open_other().expect("the disk works"));
+    let log_dir = open();
+    let other = open_other().expect("the disk works");
     let mut log = create(&log_dir);
     (0..4).for_each(|_| append(&mut log).expect("appended"));
     log.flush().expect("flushed");

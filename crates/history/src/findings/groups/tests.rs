@@ -134,7 +134,8 @@ impl App {
     }
 
     fn seek(&mut self, index: usize, offset: i64) {
-        let (run_started_ms, reader) = (self.now_ms, self.reader(index));
+        let run_started_ms = self.now_ms;
+        let reader = self.reader(index);
         *reader = Reader { run_start: offset, run_end: offset, run_started_ms, is_rewind: true, ..*reader };
     }
 
@@ -166,7 +167,8 @@ impl App {
         }
         let known = self.logs.iter().enumerate().filter(|(_, log)| log.committed.is_some() || member.is_some());
         let partitions = known.map(|(index, log)| {
-            let (committed, end) = (log.committed, log.committed.and(Some(log.end)));
+            let committed = log.committed;
+            let end = log.committed.and(Some(log.end));
             let pace = log.pace(self.now_ms).filter(|_| self.is_inherited);
             (partition(index), Position { committed, end, age_ms: Some(self.age_ms), member: member.clone(), pace })
         });
@@ -332,7 +334,8 @@ fn a_lag_exporter_takes_no_room() {
     }
     assert_eq!(cluster.run(15 * SECOND).concat(), []);
     assert_eq!(cluster.watch.groups.values().map(|group| group.partitions.len()).sum::<usize>(), 46 * PARTITIONS);
-    let (workers, member) = (cluster.watch.workers(), cluster.apps[0].0.consumer(false).client.clone());
+    let workers = cluster.watch.workers();
+    let member = cluster.apps[0].0.consumer(false).client.clone();
     let exporter = Client { client_id: "exporter".to_owned(), ..member.clone() };
     assert!(!workers.is_relevant("g0", &exporter, VisitKind::FoundNoOffset));
     assert!(workers.is_relevant("g0", &exporter, VisitKind::FoundOffset));

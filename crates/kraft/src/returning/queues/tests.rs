@@ -71,7 +71,8 @@ proptest! {
         runs in prop::collection::vec((0..3_i64, 1..4_i64, 0..4_i16, any::<bool>()), 0..8),
         valid_end in 0..50_i64,
     ) {
-        let (mut ranges, mut position) = (vec![], Offset(2));
+        let mut ranges = vec![];
+        let mut position = Offset(2);
         for (distance, length, delivery_count, is_rejected) in runs {
             let offsets = position.plus(distance)..position.plus(distance + length);
             position = offsets.end;
@@ -105,7 +106,8 @@ proptest! {
         };
         let merged = state.merged();
         for offset in start_offset..20 {
-            let (before, after) = (ranks(&state, offset), ranks(&merged, offset));
+            let before = ranks(&state, offset);
+            let after = ranks(&merged, offset);
             assert!(after.len() <= 1);
             assert_eq!(before.into_iter().max().unwrap_or_default(), after.first().copied().unwrap_or_default());
         }

@@ -41,7 +41,8 @@ pub type JaasEntry = (String, Options);
 /// The SCRAM user of Kafka's brokers, if they need one. It replaces that of an earlier return.
 #[must_use]
 pub fn records_for_nodes(cluster: &Cluster<'_>) -> Vec<MetadataRecord> {
-    let (mut records, stored) = (vec![], &cluster.image.scram_credentials);
+    let mut records = vec![];
+    let stored = &cluster.image.scram_credentials;
     for user in stored.users().filter(|user| is_generated(user)) {
         let deletion =
             |mechanism| MetadataRecord::ScramCredential { user: user.to_owned(), mechanism, credential: None };

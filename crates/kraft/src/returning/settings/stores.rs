@@ -20,7 +20,8 @@ pub(super) fn write(referenced: &Referenced, listeners: &[KafkaListener], file: 
             };
             let stored = referenced.stores.iter().find(|(path, _)| is_at_location(path)).map(|(_, bytes)| &bytes[..]);
             let Some(content) = file.of_listener(listener, inline).map(str::as_bytes).or(stored) else { continue };
-            let (is_jceks, text) = (content.starts_with(&JCEKS_MAGIC), String::from_utf8_lossy(content).into_owned());
+            let is_jceks = content.starts_with(&JCEKS_MAGIC);
+            let text = String::from_utf8_lossy(content).into_owned();
             let is_pem = text.contains("-----BEGIN ");
             let type_setting = format!("{store}.type");
             let named = file.of_listener(listener, &type_setting).unwrap_or("JKS").to_ascii_uppercase();

@@ -230,7 +230,8 @@ fn a_release_gets_only_the_settings_that_it_accepts() {
 fn dynamic_configs_take_the_names_that_kafka_reads() {
     let mut image = ClusterImage::default();
     for (name, value) in [("log.retention.hours", "1000"), ("unclean.leader.election.enable", "true")] {
-        let (name, value) = (name.to_owned(), Some(value.to_owned()));
+        let name = name.to_owned();
+        let value = Some(value.to_owned());
         image.replay(&MetadataRecord::Config { resource: ConfigResource::ClusterDefault, name, value });
     }
     let mut findings = Findings::default();

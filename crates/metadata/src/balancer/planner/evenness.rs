@@ -150,10 +150,13 @@ fn best_step<R: Ord>(
 /// Prefers the step that removes the most imbalance for each byte that it copies.
 fn rank_for_bytes(layout: &Layout<'_>, step: Step, mean: u64) -> Option<impl Ord + use<>> {
     let Step { partition, from, to, .. } = step;
-    let (weight, tolerance) = (layout.weight(partition), layout.byte_tolerance);
-    let (heavy, light) = (layout.loads[from].bytes, layout.loads[to].bytes);
+    let weight = layout.weight(partition);
+    let tolerance = layout.byte_tolerance;
+    let heavy = layout.loads[from].bytes;
+    let light = layout.loads[to].bytes;
     // A joining broker takes its share of every topic, because the topics that are large now may be small tomorrow.
-    let (surplus, is_filling) = (layout.topic_surplus(partition, from, to), !layout.joining.is_empty());
+    let surplus = layout.topic_surplus(partition, from, to);
+    let is_filling = !layout.joining.is_empty();
     let has_share = surplus <= 0 && layout.loads[from].partitions.len() <= layout.loads[to].partitions.len() + 1;
     if weight == 0 || weight >= heavy - light || (is_filling && has_share) {
         return None;
@@ -169,8 +172,10 @@ fn rank_for_bytes(layout: &Layout<'_>, step: Step, mean: u64) -> Option<impl Ord
 /// Prefers the cheapest step that makes neither the bytes nor its topic less even.
 fn rank_for_counts(layout: &Layout<'_>, step: Step) -> Option<Reverse<(u64, usize)>> {
     let Step { partition, from, to, least_bytes, most_bytes } = step;
-    let (weight, tolerance) = (layout.weight(partition), layout.byte_tolerance);
-    let (giver, taker) = (layout.loads[from].bytes - weight, layout.loads[to].bytes + weight);
+    let weight = layout.weight(partition);
+    let tolerance = layout.byte_tolerance;
+    let giver = layout.loads[from].bytes - weight;
+    let taker = layout.loads[to].bytes + weight;
     let is_tolerated = taker <= least_bytes.min(giver) + tolerance && most_bytes <= giver + tolerance;
     let keeps_bytes = weight == 0 || taker <= giver + weight || is_tolerated;
     let is_allowed = keeps_bytes && layout.topic_surplus(partition, from, to) > 0;

@@ -98,7 +98,8 @@ fn disk_limit(cluster: &Cluster, configured: u64) -> u64 {
 
 impl<'a> Layout<'a> {
     pub(super) fn new(cluster: &'a Cluster, goals: &'a Goals, seed: u64) -> Self {
-        let (brokers, partitions) = (&cluster.brokers, &cluster.partitions);
+        let brokers = &cluster.brokers;
+        let partitions = &cluster.partitions;
         let first_in_rack = |rack| brokers.iter().position(|other| other.rack == rack).unwrap_or_default();
         let empty = |disks| Load { incoming: vec![0; disks], outgoing: vec![0; disks], ..Load::default() };
         let topics = partitions.iter().map(|partition| partition.topic + 1).max().unwrap_or(0);
@@ -235,7 +236,8 @@ impl<'a> Layout<'a> {
 
     /// A new copy on the emptiest disk of `broker`, if that stays within `percent`.
     pub(super) fn place(&self, partition: usize, broker: usize, percent: u64) -> Option<Replica> {
-        let (disks, weight) = (&self.cluster.brokers[broker].disks, self.weight(partition));
+        let disks = &self.cluster.brokers[broker].disks;
+        let weight = self.weight(partition);
         let with_room =
             disks.iter().zip(&self.loads[broker].incoming).enumerate().filter_map(|(index, (disk, added))| {
                 let added_bytes = added + self.bytes(partition);
@@ -261,7 +263,8 @@ impl<'a> Layout<'a> {
 
     /// By how many bytes a disk exceeds the limit once the plan is complete.
     pub(super) fn overflow(&self, broker: usize, index: usize) -> u64 {
-        let (disk, load) = (&self.cluster.brokers[broker].disks[index], &self.loads[broker]);
+        let disk = &self.cluster.brokers[broker].disks[index];
+        let load = &self.loads[broker];
         let used = disk.total_bytes.saturating_sub(disk.available_bytes).saturating_add(load.incoming[index]);
         let limit = u128::from(disk.total_bytes) * u128::from(self.max_disk_percent.min(100)) / 100;
         used.saturating_sub(disk.freeing_bytes).saturating_sub(load.outgoing[index]).saturating_sub(limit as u64)
@@ -269,7 +272,8 @@ impl<'a> Layout<'a> {
 
     /// Replaces the partition's replica on `from`. The new one takes its place in the order of preference.
     pub(super) fn replace(&mut self, partition: usize, from: usize, new: Replica, reason: Reason) {
-        let (bytes, weight) = (self.bytes(partition), self.weight(partition));
+        let bytes = self.bytes(partition);
+        let weight = self.weight(partition);
         let replica = self.replicas[partition].iter_mut().find(|replica| replica.broker == from);
         let old = std::mem::replace(replica.expect("the broker has a replica"), new);
         let load = &mut self.loads[from];
@@ -335,7 +339,8 @@ impl<'a> Layout<'a> {
     pub(super) fn into_outcome(self) -> Outcome {
         let changed = self.changed.iter().filter(|(it, _)| self.replicas[*it] != self.cluster.partitions[*it].replicas);
         let moves = changed.map(|&(partition, reason)| {
-            let (replicas, bytes) = (self.replicas[partition].clone(), self.copied_bytes_of(partition));
+            let replicas = self.replicas[partition].clone();
+            let bytes = self.copied_bytes_of(partition);
             Move { partition, replicas, reason, bytes }
         });
         let is_full = |&(broker, disk): &(usize, usize)| self.goals.relieves_disks && self.overflow(broker, disk) > 0;

@@ -69,7 +69,8 @@ struct Pass {
 
 impl Leaders {
     fn new(layout: &Layout<'_>, partitions: impl IntoIterator<Item = usize>, weight: Weight) -> Self {
-        let (led, loads) = (vec![vec![]; layout.loads.len()], vec![0; layout.loads.len()]);
+        let led = vec![vec![]; layout.loads.len()];
+        let loads = vec![0; layout.loads.len()];
         let mut leaders = Self { led, loads, counts: BTreeMap::new(), is_one_topic: false, weight, tolerance: 1 };
         for partition in partitions.into_iter().filter(|it| !layout.replicas[*it].is_empty()) {
             leaders.add(layout, partition, layout.replicas[partition][0].broker);

@@ -142,8 +142,8 @@ fn best_target(
         let bytes = if layout.weight(partition) == 0 { 0 } else { load.bytes };
         let of_topic = layout.topic_count(layout.cluster.partitions[partition].topic, to);
         let evenness = (bytes / layout.byte_tolerance, of_topic, load.partitions.len(), bytes);
-        let (crowding, loses_leader_rack) =
-            (layout.rack_use(partition, to, from), !layout.keeps_leader_rack(partition, from, to));
+        let crowding = layout.rack_use(partition, to, from);
+        let loses_leader_rack = !layout.keeps_leader_rack(partition, from, to);
         Some(((crowding, within_limit.is_none(), loses_leader_rack, layout.noise(Choice::Target, to), evenness), new))
     });
     ranked.min_by_key(|(rank, _)| *rank).map(|(_, new)| new)

@@ -58,7 +58,8 @@ impl<'a> Obstacles<'a> {
         blocker: Blocker,
         leaving: impl Iterator<Item = BrokerId>,
     ) {
-        let (survey, drained) = (self.survey, self.drains.entry(blocker).or_default());
+        let survey = self.survey;
+        let drained = self.drains.entry(blocker).or_default();
         match blocker {
             Blocker::Down(_) => {
                 drained.extend(
@@ -73,7 +74,8 @@ impl<'a> Obstacles<'a> {
     }
 
     pub(super) fn finish(mut self, outcome: &Outcome) -> Vec<Obstacle> {
-        let (survey, ids) = (self.survey, self.ids);
+        let survey = self.survey;
+        let ids = self.ids;
         let mut obstacles = Vec::from_iter(survey.basis.purpose.restraint.clone());
         for ((reason, blocker), (partitions, partition_count)) in std::mem::take(&mut self.blocked) {
             let is_lasting = matches!(blocker, Blocker::Shortage(..) | Blocker::LastCopy);
@@ -94,8 +96,9 @@ impl<'a> Obstacles<'a> {
         };
         for &(broker, disk) in &outcome.full_disks {
             let Some(report) = survey.reports.get(&ids[broker]) else { continue };
-            let (id, path, limit) =
-                (ids[broker], &report.directories[disk].path, survey.basis.settings.max_disk_percent);
+            let id = ids[broker];
+            let path = &report.directories[disk].path;
+            let limit = survey.basis.settings.max_disk_percent;
             let text = if report.directories[disk].replicas.iter().all(|replica| replica.size_bytes == 0) {
                 format!("{path} on broker {id} is above {limit} %, and other files than its replicas fill it")
             } else {

@@ -29,7 +29,8 @@ impl Controller {
         if let Err(refused) = check_enabled(image).and_then(|()| change(&mut draft, request)) {
             return Decision { records: vec![], response: Err(refused) };
         }
-        let (changed, records) = (draft.image.clone(), draft.into_records());
+        let changed = draft.image.clone();
+        let records = draft.into_records();
         if !records.is_empty() {
             self.balancing.await_reports(MetadataOffset(image.offset.0 + 1), now_ms);
             // A plan that is being made may rest on older reports.

@@ -23,7 +23,8 @@ impl Controller {
     }
 
     pub(super) fn status(&self, image: &ClusterImage, now_ms: i64) -> Status {
-        let (settings, plan) = (self.config.balancer_settings(image), self.balancing.plan.as_ref());
+        let settings = self.config.balancer_settings(image);
+        let plan = self.balancing.plan.as_ref();
         let draft = Draft::new(image, &self.config, &self.sessions);
         let running =
             Vec::from_iter(image.balancer.moves.iter().map(|(id, own)| self.move_status(&draft, *id, own, now_ms)));
@@ -78,8 +79,10 @@ impl Controller {
     }
 
     fn move_status(&self, draft: &Draft<'_>, id: TopicPartition, own: &OwnMove, now_ms: i64) -> MoveStatus {
-        let (image, progress) = (&draft.image, self.balancing.progress.get(&id));
-        let (partition, (bytes, copied_bytes)) = (partition_of(image, id), measure(draft, id, own));
+        let image = &draft.image;
+        let progress = self.balancing.progress.get(&id);
+        let partition = partition_of(image, id);
+        let (bytes, copied_bytes) = measure(draft, id, own);
         let stalled = || {
             let is_stalled = (partition.is_reassigning() || copied_bytes < bytes) && progress?.is_stalled(now_ms);
             is_stalled.then(|| format!("it is not gaining on its producers; raise {THROTTLE}, or move fewer at a time"))

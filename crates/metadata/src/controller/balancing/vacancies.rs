@@ -28,7 +28,8 @@ pub(in crate::controller) fn set_vacancy(draft: &mut Draft<'_>, broker_id: Broke
 /// The active brokers that are joining.
 pub(super) fn joining(image: &ClusterImage, conditions: &BTreeMap<BrokerId, Condition>) -> BTreeSet<BrokerId> {
     let active = conditions.iter().filter(|(_, it)| **it == Condition::Active).map(|(id, _)| *id);
-    let (count, replicas) = (active.clone().count(), active.clone().map(|id| image.replica_count(id)).sum::<usize>());
+    let count = active.clone().count();
+    let replicas = active.clone().map(|id| image.replica_count(id)).sum::<usize>();
     let is_joining = |id: &BrokerId| match are_recorded(image) {
         true => image.balancer.vacancies.get(id) == Some(&Vacancy::Joining),
         false => image.replica_count(*id) * count * 100 < replicas * JOINING_PERCENT,

@@ -106,7 +106,8 @@ impl<'a> Comparison<'a> {
         });
         let is_recorded = ElectionState::is_recorded(&draft.image);
         let is_replaceable = is_recorded && state.is_replaceable(partition);
-        let (replicas, unverified_epoch) = (replicas.collect(), state.unverified_epoch);
+        let replicas = replicas.collect();
+        let unverified_epoch = state.unverified_epoch;
         let mut comparison = Self { replicas, unverified_epoch, is_replaceable, later_logs: vec![] };
         if ElectionState::has_outages(&draft.image) {
             comparison.weigh_later_epochs(draft, &state.outage.later_logs);
@@ -169,7 +170,8 @@ impl<'a> Comparison<'a> {
         let is_only_member = self.reported_members().all(|(member, _)| member.id == replica.id);
         let mut others =
             self.reported().filter(|(other, _)| !other.is_overruled && (other.is_member || is_only_member));
-        let (is_suspect, end_offset) = (replica.is_damaged || !replica.is_member, log.end.log_end_offset);
+        let is_suspect = replica.is_damaged || !replica.is_member;
+        let end_offset = log.end.log_end_offset;
         others.any(|(other, its)| match (log.is_empty(), log.history.start_epoch) {
             (true, Some(start_epoch)) => its.has_later_record(start_epoch, end_offset),
             // An older release has emptied the log, or its epoch is lost.

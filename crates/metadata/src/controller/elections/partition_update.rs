@@ -145,7 +145,8 @@ impl PartitionUpdate {
         if successor.is_none() {
             self.target.leader = chosen;
         }
-        let (is_new_isr, unverified_epoch) = (self.target.isr.is_empty(), self.state.unverified_epoch);
+        let is_new_isr = self.target.isr.is_empty();
+        let unverified_epoch = self.state.unverified_epoch;
         // The last leader has gone on acknowledging `acks=1` records without the members of the ELR.
         if is_new_isr && chosen.is_some() && chosen != self.before.leader.or(self.before.last_known_leader) {
             self.keep_former_leaders_tail();
@@ -155,7 +156,8 @@ impl PartitionUpdate {
         }
         let has_skipped = self.skip_lost_epochs(draft, is_new_isr);
         if unverified_epoch != self.state.unverified_epoch {
-            let (before, target) = (&self.before, &self.target);
+            let before = &self.before;
+            let target = &self.target;
             let has_matched = |id: &BrokerId| target.isr.contains(id) || (before.isr.contains(id) && may_lead(*id));
             let absent = before.replicas.iter().copied().filter(|id| !has_matched(id));
             self.state.begin_fork(absent, target.leader.filter(|_| is_new_isr), self.is_leader_complete);
@@ -213,7 +215,9 @@ impl PartitionUpdate {
     /// Recomputes the candidates outside the new ISR.
     fn update_candidates(&mut self, draft: &Draft<'_>) {
         let may_commit = self.may_commit(draft);
-        let (before, target, lost) = (&self.before, &mut self.target, &mut self.state.outage.lost);
+        let before = &self.before;
+        let target = &mut self.target;
+        let lost = &mut self.state.outage.lost;
         target.eligible_leader_replicas.clear();
         target.last_known_eligible_replicas.clear();
         if may_commit {
@@ -273,7 +277,8 @@ impl PartitionUpdate {
 
     /// Steps 3 and 4 of the order of election.
     fn elect_by_log_end(&mut self, draft: &Draft<'_>) -> Option<BrokerId> {
-        let (target, state) = (&mut self.target, &mut self.state);
+        let target = &mut self.target;
+        let state = &mut self.state;
         let comparison = Comparison::new(draft, self.partition, target, state);
         let leader_epoch = LeaderEpoch(target.leader_epoch.value() + 1);
         state.outage.later_logs = comparison.later_logs().to_vec();
@@ -316,7 +321,8 @@ impl PartitionUpdate {
         self.target.leader = Some(leader);
         self.target.isr.push(leader);
         (self.state.outage.is_loss_accepted, self.state.outage.later_logs) = (false, vec![]);
-        let (may_commit, target) = (self.may_commit(draft), &mut self.target);
+        let may_commit = self.may_commit(draft);
+        let target = &mut self.target;
         target.eligible_leader_replicas.retain(|replica| *replica != leader && !may_commit);
         target.last_known_eligible_replicas.retain(|replica| *replica != leader && !may_commit);
     }
@@ -324,7 +330,8 @@ impl PartitionUpdate {
     /// Before the partition continues without a replica, skips the epochs that a history that the quorum has lost may have given to it.
     /// Returns whether it did.
     fn skip_lost_epochs(&mut self, draft: &Draft<'_>, is_new_isr: bool) -> bool {
-        let (before, target) = (&self.before, &self.target);
+        let before = &self.before;
+        let target = &self.target;
         let has_changed = is_new_isr || target.leader != before.leader || target.isr.len() < before.isr.len();
         let skipped = draft.epochs_to_skip(&target.replicas, is_new_isr);
         // The upper half is left to ordinary elections.
@@ -339,7 +346,8 @@ impl PartitionUpdate {
 
     /// Drops what the new ISR has made obsolete. Returns the election state if it has changed.
     fn changed_state(&mut self, image: &ClusterImage) -> Option<ElectionState> {
-        let (target, mut state) = (&self.target, std::mem::take(&mut self.state));
+        let target = &self.target;
+        let mut state = std::mem::take(&mut self.state);
         let out_of_sync = || target.replicas.iter().copied().filter(|replica| !target.isr.contains(replica));
         state.overruled = out_of_sync().filter(|replica| state.overruled.contains(replica)).collect();
         state.damaged = out_of_sync().filter(|replica| state.damaged.contains(replica)).collect();
@@ -384,7 +392,8 @@ impl PartitionUpdate {
         fn changed<T: Clone + PartialEq>(before: &T, target: &T) -> Option<T> {
             (before != target).then(|| target.clone())
         }
-        let (before, target) = (&*self.before, &self.target);
+        let before = &*self.before;
+        let target = &self.target;
         // A removed replica must not continue to act as a member. Bumping the leader epoch fences it.
         let loses_a_replica = before.replicas.iter().any(|replica| !target.replicas.contains(replica));
         PartitionChange {

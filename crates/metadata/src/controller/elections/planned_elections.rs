@@ -41,7 +41,8 @@ impl PlannedElections {
                 self.seen_ms.insert(election, seen_ms);
             } else {
                 // A leader without space must go, so another follower gets its turn.
-                let (leader, overdue) = (update.target.leader, update.successor);
+                let leader = update.target.leader;
+                let overdue = update.successor;
                 let must_go = leader.is_some_and(|leader| draft.is_full(leader, id));
                 let mut others = update.target.isr.iter().copied().filter(|it| ![leader, overdue].contains(&Some(*it)));
                 update.successor = others.next().filter(|_| must_go);

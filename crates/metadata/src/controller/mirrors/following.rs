@@ -95,7 +95,8 @@ pub(super) fn topics(
             update_topic(draft, name, topic, &mut budget)
         } else {
             create_topic(draft, &creation(draft, topic), names, &mut budget).map(|created| {
-                let (mirror, source_topic_id) = (name.to_owned(), topic.source_topic_id);
+                let mirror = name.to_owned();
+                let source_topic_id = topic.source_topic_id;
                 let topic = MirroredTopic { mirror, source_topic_id, phase: Phase::Mirroring };
                 push(draft, MirrorRecord::Topic { topic_id: created.topic_id, topic: Some(topic) });
             })

@@ -20,7 +20,8 @@ impl Cluster {
         let mut controller = Controller::new(ControllerConfig::default());
         let mut cluster = Self { image: small_cluster(&mut controller), controller };
         for feature in crate::features::ALL {
-            let (name, level) = (feature.name.to_owned(), feature.max_level);
+            let name = feature.name.to_owned();
+            let level = feature.max_level;
             cluster.image.replay(&MetadataRecord::FeatureLevel { name, level });
         }
         let source_config = SourceConfig { values: [("sasl.password".into(), "hunter2".into())].into() };
@@ -182,7 +183,8 @@ fn nothing_is_recorded_below_the_feature_level() {
 #[test]
 fn a_new_cleanup_policy_needs_verification() {
     let mut cluster = Cluster::new();
-    let (resource, value) = (ConfigResource::Topic(cluster.id()), Some("compact".to_owned()));
+    let resource = ConfigResource::Topic(cluster.id());
+    let value = Some("compact".to_owned());
     cluster.image.replay(&MetadataRecord::Config { resource, name: "cleanup.policy".into(), value });
     cluster.follow("t", 9, 1);
     assert_eq!(cluster.image.mirrors.flags.values().collect::<Vec<_>>(), [&PartitionFlag::Unverified]);
@@ -195,8 +197,8 @@ fn a_pause_does_not_allow_more_compaction() {
     let after = MirrorSettings { is_paused: true, ..*before.clone() }.into();
     cluster.change(MirrorChange::Update { before, after }).unwrap();
     let is_allowed = |name: &str| {
-        let (resource, operation) =
-            (ConfigResource::Topic(cluster.id()), ConfigOperation::Delete { name: name.into() });
+        let resource = ConfigResource::Topic(cluster.id());
+        let operation = ConfigOperation::Delete { name: name.into() };
         check_configs_alterable(&cluster.image, &resource, &[operation], false).is_ok()
     };
     assert_eq!(["min.insync.replicas", "min.compaction.lag.ms"].map(is_allowed), [true, false]);
@@ -204,7 +206,8 @@ fn a_pause_does_not_allow_more_compaction() {
 
 #[test]
 fn what_a_mirror_may_leave_behind_is_recorded_from_level_2_on() {
-    let (mut cluster, kinds) = (Cluster::new(), vec!["schemas".to_owned()]);
+    let mut cluster = Cluster::new();
+    let kinds = vec!["schemas".to_owned()];
     cluster.change(MirrorChange::LeaveBehind(kinds.clone())).unwrap();
     assert_eq!(cluster.image.mirrors.by_name["m"].leaves_behind, kinds);
     cluster.image.replay(&MetadataRecord::FeatureLevel { name: MIRROR_VERSION.name.into(), level: 1 });

@@ -64,7 +64,8 @@ pub(super) fn begin(
 }
 
 pub(super) fn resume(draft: &mut Draft<'_>, topic_id: TopicId, skips_damaged: bool) {
-    let (remote, state) = (draft.image.remote.clone(), RestoreState::Copying { skips_damaged });
+    let remote = draft.image.remote.clone();
+    let state = RestoreState::Copying { skips_damaged };
     for (partition, restore) in remote.restores_of(topic_id) {
         if restore.state != state && !matches!(restore.state, RestoreState::Finished { .. }) {
             set(draft, partition, Restore { state: state.clone(), ..*restore });
@@ -79,7 +80,8 @@ pub(super) fn resume(draft: &mut Draft<'_>, topic_id: TopicId, skips_damaged: bo
 
 pub(super) fn end(draft: &mut Draft<'_>, leader: RemoteLeader, damage: Option<&str>) -> Result<(), ControllerError> {
     check_leader(&draft.image, leader)?;
-    let (remote, partition) = (draft.image.remote.clone(), leader.partition);
+    let remote = draft.image.remote.clone();
+    let partition = leader.partition;
     let Some(restore @ Restore { state: RestoreState::Copying { .. }, .. }) = remote.restores.get(&partition) else {
         return Ok(());
     };

@@ -79,7 +79,8 @@ impl Controller {
 impl ScramAlteration {
     /// `added` collects the new users of the request.
     fn decide(&self, image: &ClusterImage, added: &mut BTreeSet<String>) -> Result<MetadataRecord, ControllerError> {
-        let (user, stored) = (&self.user, &image.scram_credentials);
+        let user = &self.user;
+        let stored = &image.scram_credentials;
         if user.is_empty() {
             return Err(error(ErrorCode::UnacceptableCredential, "Username must not be empty"));
         }

@@ -52,7 +52,8 @@ fn credential(iterations: i32) -> ScramCredential {
 }
 
 fn scram(user: &str, iterations: Option<i32>) -> ScramAlteration {
-    let (user, mechanism) = (user.to_owned(), Some(ScramMechanism::Sha256));
+    let user = user.to_owned();
+    let mechanism = Some(ScramMechanism::Sha256);
     ScramAlteration { user, mechanism, credential: iterations.map(credential) }
 }
 
@@ -146,7 +147,8 @@ fn initial_users_are_stored_once_and_replace_no_user() {
 #[test]
 fn quotas_are_positive_finite_numbers() {
     let mut cluster = Cluster::new();
-    let (bytes, percentage) = (QuotaKey::ProducerByteRate, QuotaKey::RequestPercentage);
+    let bytes = QuotaKey::ProducerByteRate;
+    let percentage = QuotaKey::RequestPercentage;
     for (key, value) in [(bytes, 0.0), (bytes, 1.5), (bytes, 1e-9), (bytes, 1e19), (percentage, f64::NAN)] {
         assert_eq!(cluster.call(quota(key, Some(value), false)), Ok(vec![ErrorCode::InvalidRequest]), "{value}");
     }

@@ -442,7 +442,8 @@ fn a_replica_that_missed_an_unverified_election_stays_until_the_leader_has_commi
     // The leader reports a high watermark of 10.
     for (fork_end, replicas_left) in [(10, 1), (9, 0)] {
         let mut world = world("up 1 2 3; create t on=1,2; down 2");
-        let (partition, mut state) = (world.image.partitions().next().unwrap().0, ElectionState::default());
+        let partition = world.image.partitions().next().unwrap().0;
+        let mut state = ElectionState::default();
         state.fork_points = vec![(BrokerId(2), Some((LeaderEpoch(0), Offset(fork_end))))];
         world.commit(&[MetadataRecord::ElectionState { partition, state }]);
         replicate(&mut world, TIMEOUT_SECONDS + 10);
@@ -676,7 +677,8 @@ fn plans_of_a_large_cluster() {
         let surveyed = began.elapsed();
         let preview = survey.preview();
         let reasons = BTreeSet::from_iter(preview.moves.iter().map(|it| it.reason));
-        let (moves, elapsed) = (preview.moves.len(), began.elapsed());
+        let moves = preview.moves.len();
+        let elapsed = began.elapsed();
         let extent = if preview.is_partial { "partial" } else { "complete" };
         println!(
             "{case}: {moves} moves {reasons:?}, {extent}, in {elapsed:?}; {surveyed:?} on the controller's thread"

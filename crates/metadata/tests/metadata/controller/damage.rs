@@ -258,7 +258,8 @@ fn an_emptied_log_of_the_only_history_keeps_offsets_from_being_reused() {
 fn a_snapshot_and_a_lagging_follower_do_not_outvote_an_emptied_log() {
     let newer = "end=t-0:4:40:complete epochs=0@0,4@30 committed=4@40";
     let abandoned = "restored end=t-0:0:150:complete epochs=0@0 committed=0@150";
-    let (before, after) = (emptied(70), emptied(70).replace("emptied=0", "emptied=4"));
+    let before = emptied(70);
+    let after = emptied(70).replace("emptied=0", "emptied=4");
     for min_isr in [1, 2] {
         assert_eq!(leader_after_second_outage(min_isr, [SNAPSHOT, &before, SNAPSHOT]), Some(2));
         assert_eq!(leader_after_second_outage(min_isr, [newer, &after, newer]), Some(2));

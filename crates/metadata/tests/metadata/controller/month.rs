@@ -23,7 +23,8 @@ const NO_RACKS: &str = "1 2 3 4 5";
 type Size = fn(&str, u64, u64) -> u64;
 
 fn size(topic: &str, partition: u64, time: u64) -> u64 {
-    let (hour, day) = (time / HOUR % 24, time / DAY);
+    let hour = time / HOUR % 24;
+    let day = time / DAY;
     let mean = GIB * (8 + Dice(partition * 7919 + topic.len() as u64).below(5) as u64);
     match topic.split_once('-') {
         // Four jobs run in turn, and retention empties each topic after eight hours.
@@ -58,7 +59,8 @@ impl Model {
     }
 
     fn sizes(&self) -> BTreeMap<TopicPartition, u64> {
-        let (image, time) = (&self.world.image, self.world.now_ms.unsigned_abs() / 1000);
+        let image = &self.world.image;
+        let time = self.world.now_ms.unsigned_abs() / 1000;
         let size = |id: TopicPartition| (self.size)(&image.topics[&id.topic_id].name, id.partition.0 as u64, time);
         image.partitions().map(|(id, _)| (id, size(id))).collect()
     }
@@ -67,7 +69,8 @@ impl Model {
     fn pass(&mut self, seconds: u64, step: u64) {
         for _ in 0..seconds.div_ceil(step) {
             self.world.now_ms += step as i64 * 1000;
-            let (sizes, world) = (self.sizes(), &mut self.world);
+            let sizes = self.sizes();
+            let world = &mut self.world;
             for broker in world.image.clone().live_brokers() {
                 world.run(&format!("heartbeat {}", broker.broker_id));
             }
@@ -90,7 +93,8 @@ impl Model {
     }
 
     fn bytes_on(&self, brokers: &[i32]) -> u64 {
-        let (sizes, is_counted) = (self.sizes(), |id: &&BrokerId| brokers.contains(&id.value()));
+        let sizes = self.sizes();
+        let is_counted = |id: &&BrokerId| brokers.contains(&id.value());
         self.world
             .image
             .partitions()
@@ -108,7 +112,8 @@ impl Model {
         self.pass(HOUR / 2, 30);
         let copied = self.copied_bytes;
         assert!(copied * 5 <= necessary * 6 && copied * 5 >= necessary * 4, "{copied} bytes instead of {necessary}");
-        let (image, assignment) = (self.world.image.clone(), self.assignment());
+        let image = self.world.image.clone();
+        let assignment = self.assignment();
         for (id, partition) in image.partitions() {
             let used = BTreeSet::from_iter(partition.replicas.iter().map(|id| &image.brokers[id].rack));
             assert_eq!((partition.isr.len(), partition.replicas.len(), used.len()), (3, 3, racks), "{id:?}");
@@ -193,7 +198,8 @@ fn leader_racks_settle_without_a_copy_and_outlast_a_new_broker_and_a_rebalance()
     let mut model = Model::new(RACKS);
     let check = |model: &mut Model| {
         model.pass(HOUR / 2, 30);
-        let (image, completed) = (model.world.image.clone(), status(&mut model.world).completed_moves);
+        let image = model.world.image.clone();
+        let completed = status(&mut model.world).completed_moves;
         for (id, partition) in image.partitions() {
             let racks = partition.replicas.iter().map(|id| image.brokers[id].rack.as_deref().unwrap());
             assert_eq!(

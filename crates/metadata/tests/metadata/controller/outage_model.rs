@@ -89,7 +89,8 @@ impl Disk {
     }
 
     fn offsets(&self) -> LogOffsets {
-        let (high_watermark, end) = (offset(self.high_watermark), offset(self.log.len()));
+        let high_watermark = offset(self.high_watermark);
+        let end = offset(self.log.len());
         LogOffsets { log_start_offset: Offset(0), high_watermark, durable_offset: end, log_end_offset: end }
     }
 
@@ -196,7 +197,8 @@ impl State {
         let mut steps = vec![if self.partition().leader.is_some() { Step::Propose } else { Step::WaitAMinute }];
         let may_fail = self.faults < self.setup.faults;
         for (index, broker) in self.brokers.iter().enumerate() {
-            let (is_running, is_connected) = (broker.is_running, self.is_connected(index));
+            let is_running = broker.is_running;
+            let is_connected = self.is_connected(index);
             let may_damage = self.setup.has_damage && !is_running && self.damaged.is_none();
             let possible = [
                 (Step::Crash(index), is_running && may_fail),
@@ -246,7 +248,8 @@ impl State {
     fn take(&mut self, step: Step, controller: &mut Controller) -> Result<(), String> {
         match step {
             Step::Crash(index) | Step::Stop(index) => {
-                let (broker, is_clean) = (&mut self.brokers[index], matches!(step, Step::Stop(_)));
+                let broker = &mut self.brokers[index];
+                let is_clean = matches!(step, Step::Stop(_));
                 (broker.is_running, broker.stale_image, broker.disk.has_clean_marker) = (false, None, is_clean);
                 let integrity = std::mem::take(&mut broker.integrity);
                 self.faults += 1;
@@ -308,8 +311,10 @@ impl State {
 
     fn start(&mut self, index: usize, controller: &mut Controller) {
         self.fence(index, controller);
-        let (epoch, broker) = (self.epoch_of(index), &mut self.brokers[index]);
-        let (mut directory, mut log) = (DirectoryFacts::default(), LogFacts::default());
+        let epoch = self.epoch_of(index);
+        let broker = &mut self.brokers[index];
+        let mut directory = DirectoryFacts::default();
+        let mut log = LogFacts::default();
         directory.is_clean_shutdown = broker.disk.has_clean_marker;
         directory.has_flushed_marker = self.setup.durability == Durability::Flush;
         log.has_lost_end = std::mem::take(&mut broker.disk.has_lost_end);
@@ -431,7 +436,8 @@ impl State {
 
     /// As a broker derives it from its image.
     fn policy(&self, index: usize) -> DiscardPolicy {
-        let (state, mut policy) = (ElectionState::of(&self.image, self.id), DiscardPolicy::default());
+        let state = ElectionState::of(&self.image, self.id);
+        let mut policy = DiscardPolicy::default();
         (policy.unverified_epoch, policy.handover_epoch) = (state.unverified_epoch, state.handover_epoch);
         (policy.fork_point, policy.unreported_fork) = (state.fork_point(broker_id(index)), state.unreported_fork);
         policy.unclean_epoch = ElectionState::has_outages(&self.image).then_some(state.outage.abandoned_epoch);
@@ -456,8 +462,11 @@ impl State {
         leader: usize,
         high_watermark: Offset,
     ) -> Option<(usize, Discard, Option<Loss>)> {
-        let (epoch, Broker { disk, integrity, .. }) = (self.partition().leader_epoch, &self.brokers[index]);
-        let (offsets, epochs, leaders) = (disk.offsets(), disk.epochs(), &self.brokers[leader].disk);
+        let epoch = self.partition().leader_epoch;
+        let Broker { disk, integrity, .. } = &self.brokers[index];
+        let offsets = disk.offsets();
+        let epochs = disk.epochs();
+        let leaders = &self.brokers[leader].disk;
         let mut leader_epochs = leaders.epochs();
         leader_epochs.assign(epoch, offset(leaders.log.len()));
         let last_epoch = epochs.latest().map_or(LeaderEpoch::NONE, |latest| latest.epoch);
@@ -479,7 +488,8 @@ impl State {
     /// Truncates a follower's log and copies the leader's. Returns false if it refuses. Fails on a false alarm: in `flush`
     /// mode, faults that damage no disk must be quiet.
     fn follow(&mut self, index: usize, leader: usize) -> Result<bool, String> {
-        let (epoch, policy) = (self.partition().leader_epoch, self.policy(index));
+        let epoch = self.partition().leader_epoch;
+        let policy = self.policy(index);
         let Disk { log, high_watermark, .. } = self.brokers[leader].disk.clone();
         while let Some((end, discard, loss)) = self.truncation(index, leader, offset(high_watermark)) {
             let Broker { disk, integrity, evidence, .. } = &mut self.brokers[index];
@@ -616,7 +626,8 @@ impl State {
             return Ok(());
         }
         for (index, Broker { disk, .. }) in self.brokers.iter().enumerate().filter(|(_, it)| !it.is_running) {
-            let (policy, epochs) = (self.policy(index), disk.epochs());
+            let policy = self.policy(index);
+            let epochs = disk.epochs();
             let kept = policy.kept_after_removal(Offset(0)..offset(disk.log.len()), &epochs);
             let log = LogView::new(disk.offsets(), &epochs, policy, Durability::Flush);
             let is_known = policy.fork_point.is_some_and(|(epoch, _)| epoch != LeaderEpoch::NONE);
@@ -747,7 +758,8 @@ fn elections_are_safe_and_live_in_page_cache_mode() {
 /// A leader commits a record in the place of an absent replica's tail. That takes two writes, and a fault of each replica.
 #[test]
 fn outages_that_damage_no_disk_raise_no_alarm() {
-    let (durability, faults) = (Durability::Flush, faults() + 1);
+    let durability = Durability::Flush;
+    let faults = faults() + 1;
     let replicas = usize::from(faults.min(3));
     let setup = Setup { replicas, min_isr: replicas - 1, durability, faults, writes: 2, has_damage: false, level: 5 };
     let coverage = explore(setup).unwrap_or_else(|violation| panic!("{violation}"));

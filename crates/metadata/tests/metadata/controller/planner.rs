@@ -34,7 +34,8 @@ impl Dice {
 }
 
 fn random_cluster(dice: &mut Dice, brokers: usize, partitions: usize) -> Cluster {
-    let (racks, mut cluster) = (dice.below(4), Cluster::default());
+    let racks = dice.below(4);
+    let mut cluster = Cluster::default();
     for _ in 0..partitions {
         let mut free = Vec::from_iter(0..brokers);
         let replica = |_| Replica::new(free.remove(dice.below(free.len())), Some(0));
@@ -172,7 +173,8 @@ impl Search<'_> {
 fn carry_out(cluster: &Cluster, outcome: &Outcome) -> Cluster {
     let mut after = cluster.clone();
     outcome.moves.iter().for_each(|it| after.partitions[it.partition].replicas.clone_from(&it.replicas));
-    let (from, to) = (layout_of(cluster), layout_of(&after));
+    let from = layout_of(cluster);
+    let to = layout_of(&after);
     for (index, partition) in cluster.partitions.iter().enumerate() {
         assert_eq!(broken_rule(cluster, partition, &from[index], &to[index]), None, "{index} of {cluster:?}");
     }
@@ -190,10 +192,13 @@ fn seeds(default: u64) -> std::ops::Range<u64> {
 
 #[test]
 fn a_plan_keeps_the_hard_rules_and_moves_at_most_a_fifth_more_than_the_fewest_bytes() {
-    let (mut planned_total, mut fewest_total, mut too_costly) = (0, 0, vec![]);
+    let mut planned_total = 0;
+    let mut fewest_total = 0;
+    let mut too_costly = vec![];
     for seed in seeds(50) {
         let dice = &mut Dice(seed);
-        let (brokers, partitions) = (3 + dice.below(2), 4 + dice.below(3));
+        let brokers = 3 + dice.below(2);
+        let partitions = 4 + dice.below(3);
         let cluster = random_cluster(dice, brokers, partitions);
         let outcome = plan(&cluster, &GOALS);
         let layout = layout_of(&carry_out(&cluster, &outcome));
@@ -215,7 +220,8 @@ fn a_plan_keeps_the_hard_rules_and_moves_at_most_a_fifth_more_than_the_fewest_by
 fn plans_follow_each_other_only_a_few_times() {
     for seed in seeds(10) {
         let dice = &mut Dice(seed);
-        let (brokers, partitions) = (3 + dice.below(6), 5 + dice.below(40));
+        let brokers = 3 + dice.below(6);
+        let partitions = 5 + dice.below(40);
         let mut cluster = random_cluster(dice, brokers, partitions);
         let has_ended = (0..10).any(|_| {
             let outcome = plan(&cluster, &GOALS);
@@ -229,11 +235,13 @@ fn plans_follow_each_other_only_a_few_times() {
 /// The controller plans again while a plan is still being carried out.
 #[test]
 fn moves_end_although_each_plan_is_replaced_after_its_first_moves() {
-    let (mut moved_bytes, mut previewed_bytes) = (0, 0);
+    let mut moved_bytes = 0;
+    let mut previewed_bytes = 0;
     // Seeds 18 and 33 never end with plans that are not interruptible.
     for seed in seeds(4).chain([18, 33]) {
         let dice = &mut Dice(seed);
-        let (brokers, partitions) = (4 + dice.below(3), 10 + dice.below(20));
+        let brokers = 4 + dice.below(3);
+        let partitions = 10 + dice.below(20);
         let mut cluster = random_cluster(dice, brokers, partitions);
         for partition in &mut cluster.partitions {
             (partition.topic, partition.bytes) = (dice.below(7), partition.bytes >> dice.below(8));
@@ -256,7 +264,8 @@ fn moves_end_although_each_plan_is_replaced_after_its_first_moves() {
 fn leader_racks_are_reached_and_no_other_goal_undoes_them() {
     for seed in seeds(40) {
         let dice = &mut Dice(seed);
-        let (brokers, partitions) = (4 + dice.below(5), 10 + dice.below(20));
+        let brokers = 4 + dice.below(5);
+        let partitions = 10 + dice.below(20);
         let mut cluster = random_cluster(dice, brokers, partitions);
         // No broker has the rack 3.
         let racks = Vec::from_iter((0..=dice.below(3)).map(|_| dice.below(4).to_string()));
@@ -324,7 +333,8 @@ fn a_new_broker_is_filled_cheaply_from_brokers_with_hundreds_of_replicas() {
     let mean = bytes.iter().sum::<u64>() / 4;
     assert!(bytes.iter().max().unwrap() - bytes.iter().min().unwrap() <= mean * 8 / 100, "{bytes:?}");
     // The new broker is at most 6 % below the mean when it is within 8 % of the three others.
-    let (planned, fewest) = (outcome.moves.iter().map(|it| it.bytes).sum::<u64>(), mean * 94 / 100);
+    let planned = outcome.moves.iter().map(|it| it.bytes).sum::<u64>();
+    let fewest = mean * 94 / 100;
     assert!(planned * 5 <= fewest * 6, "{planned} bytes instead of {fewest}");
 }
 

@@ -118,7 +118,9 @@ fn a_former_leader_or_generation_is_fenced() {
 fn a_directory_with_segments_is_remembered_until_they_have_moved() {
     let mut world = world();
     let leader = leader(&world);
-    let (upload, second, third) = (append(leader, 0, 5), StoreId(8), StoreId(9));
+    let upload = append(leader, 0, 5);
+    let second = StoreId(8);
+    let third = StoreId(9);
     for (request, is_accepted, former) in [
         (claim(STORE, 1, false), true, vec![]),
         (claim(second, 1, true), false, vec![]),
@@ -226,7 +228,10 @@ proptest! {
     /// The model is the log start offset and a list of every upload. Each step also checks the snapshot.
     #[test]
     fn a_remote_log_matches_its_model(steps in prop::collection::vec((0..16, 1..9_i64), 0..25)) {
-        let (mut world, mut start, mut end, mut uploads) = (world(), 0, 0, vec![]);
+        let mut world = world();
+        let mut start = 0;
+        let mut end = 0;
+        let mut uploads = vec![];
         for (kind, number) in steps {
             let leader = leader(&world);
             match kind {

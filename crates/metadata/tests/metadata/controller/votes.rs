@@ -25,7 +25,8 @@ fn wait_with(world: &mut World, change: impl Fn(i32, &mut QuorumMember)) {
         image.live_brokers().for_each(|broker| _ = world.run(&format!("heartbeat {}", broker.broker_id)));
         report(world, |_| 0, None);
         let members = image.brokers.keys().map(|&id| {
-            let (is_voter, is_live) = (image.voters.contains(&id), image.is_unfenced(id));
+            let is_voter = image.voters.contains(&id);
+            let is_live = image.is_unfenced(id);
             let mut member =
                 QuorumMember { directory_id: DirectoryId::ZERO, port: 1, is_voter, is_live, is_caught_up: is_live };
             change(id.value(), &mut member);
@@ -86,7 +87,8 @@ fn an_operators_choice_stands() {
     assert_eq!(wait(&mut cluster(&[1, 4, 7])), [1, 4, 7]);
 
     let mut world = outage(&[1, 2, 3]);
-    let (node_id, directory_id) = (BrokerId(5), DirectoryId::ZERO);
+    let node_id = BrokerId(5);
+    let directory_id = DirectoryId::ZERO;
     let add = VoterChange::Add { node_id, directory_id, ports: vec![1] };
     for change in [add, VoterChange::Remove { node_id, directory_id }] {
         assert_eq!(world.call(&ControllerRequest::ChangeVoter(change)), ControllerResponse::ChangeVoter(Ok(())));

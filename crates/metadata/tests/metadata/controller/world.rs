@@ -618,7 +618,8 @@ fn name(image: &ClusterImage, partition: TopicPartition) -> String {
 
 /// `t-0: 1,2,3 leader 1 epoch 0 isr 1,2,3`, followed by any other field that is set.
 fn describe(image: &ClusterImage, partition: TopicPartition) -> String {
-    let (name, successor) = (name(image, partition), image.successors.get(&partition));
+    let name = name(image, partition);
+    let successor = image.successors.get(&partition);
     let Some(partition) = image.partition(partition.topic_id, partition.partition) else {
         return format!("{name}: not there");
     };

@@ -22,7 +22,8 @@ struct Cluster {
 
 impl Cluster {
     fn new() -> Self {
-        let (mut controller, mut image) = (Controller::new(ControllerConfig::default()), ClusterImage::default());
+        let mut controller = Controller::new(ControllerConfig::default());
+        let mut image = ClusterImage::default();
         image.replay_all(&controller.form_cluster(&image, "cluster"));
         image.replay(&MetadataRecord::RegisterBroker(BrokerRegistration {
             broker_id: BrokerId(1),
@@ -119,7 +120,8 @@ fn acls() {
         }])
     };
     let delete = |index| {
-        let (resource_type, resource_name) = (Some(ResourceType::Topic), Some(format!("topic-{index}")));
+        let resource_type = Some(ResourceType::Topic);
+        let resource_name = Some(format!("topic-{index}"));
         Request::DeleteAcls(vec![AclFilter { resource_type, resource_name, ..AclFilter::default() }])
     };
     check_linear(&[create, delete]);

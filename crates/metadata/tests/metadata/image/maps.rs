@@ -29,7 +29,8 @@ fn image() -> ClusterImage {
 #[test]
 fn programs_that_look_up_entries_compile() {
     let image = image();
-    let (a, b) = ("a".to_owned(), "b".to_owned());
+    let a = "a".to_owned();
+    let b = "b".to_owned();
     assert_eq!(image.topic_ids.get("a"), Some(&A));
     assert_eq!(image.topic_ids.get::<String>(&b), Some(&B));
     assert_eq!(image.topic_ids.get_key_value("b"), Some((&b, &B)));
@@ -58,7 +59,8 @@ fn programs_that_iterate_compile() {
         names += &name;
     }
     assert_eq!(names, "ababbaab");
-    let (keys, values) = (image.topics.keys(), image.topic_ids.values());
+    let keys = image.topics.keys();
+    let values = image.topic_ids.values();
     assert!(keys.clone().eq(values.clone()));
     assert_eq!((keys.len(), values.rev().nth(1), image.topics.iter().len()), (2, Some(&A), 2));
     assert_eq!(format!("{:?}", image.topic_ids.keys().size_hint()), "(2, Some(2))");
@@ -73,7 +75,8 @@ fn programs_that_compare_or_name_the_type_compile() {
     fn count(topics: &BTreeMap<TopicId, Arc<TopicImage>>) -> usize {
         topics.len()
     }
-    let (image, mut next) = (image(), image());
+    let mut next = image();
+    let image = image();
     assert_eq!(image.topics, next.topics);
     assert_eq!(count(&next.topics), 2);
     next.replay(&MetadataRecord::RemoveTopic { topic_id: B });
@@ -112,7 +115,8 @@ proptest! {
     fn versions_match_a_btree_map_and_report_their_differences(first in edits(1500), second in edits(30), start in 0..1000_u16) {
         let (mut before, mut model_before) = Default::default();
         apply(&mut before, &mut model_before, first);
-        let (mut after, mut model) = (before.clone(), model_before.clone());
+        let mut after = before.clone();
+        let mut model = model_before.clone();
         apply(&mut after, &mut model, second);
         prop_assert_eq!(&before, &model_before);
         prop_assert!(after.iter().rev().eq(model.iter().rev()));

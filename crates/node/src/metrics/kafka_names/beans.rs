@@ -55,8 +55,10 @@ pub(super) fn of_node(cluster: &ClusterState) -> Vec<Bean<'static>> {
     let id = |node: Option<BrokerId>| node.map_or(-1, |node| i64::from(node.value()));
     // Dashboards add up the offline partitions of all nodes.
     let offline = if *is_controller { cluster.offline_partitions } else { 0 };
-    let (elections, unclean) = (Group("controller", "ControllerStats"), activity.unclean_elections);
-    let (rate, state) = (activity.records_per_second, [series([("current_state", activity.state)], 1_i64)]);
+    let elections = Group("controller", "ControllerStats");
+    let unclean = activity.unclean_elections;
+    let rate = activity.records_per_second;
+    let state = [series([("current_state", activity.state)], 1_i64)];
     let latency_ms = activity.commit_latency.map_or(f64::NAN, |latency| latency.as_secs_f64() * 1000.0);
     let mut beans = vec![
         controller("ActiveControllerCount", "1 on the active controller", u64::from(*is_controller)),
@@ -94,8 +96,10 @@ pub(super) fn extra_of_node(cluster: &ClusterState) -> Bean<'static> {
 
 /// The same threads do the work of Kafka's network threads and request handlers.
 pub(super) fn of_threads(idle: &Idle) -> [Bean<'static>; 3] {
-    let (network, handlers) = (Group("network", "SocketServer"), Group("server", "KafkaRequestHandlerPool"));
-    let (help, nanoseconds) = ("The idle share of the request threads, from 0 to 1", idle.total.as_nanos() as f64);
+    let network = Group("network", "SocketServer");
+    let handlers = Group("server", "KafkaRequestHandlerPool");
+    let help = "The idle share of the request threads, from 0 to 1";
+    let nanoseconds = idle.total.as_nanos() as f64;
     [
         network.one("NetworkProcessorAvgIdlePercent", Value, help, idle.ratio),
         handlers.one("RequestHandlerAvgIdlePercent", Rate, help, idle.ratio),
@@ -117,7 +121,8 @@ pub(super) fn of_broker<'a>(broker: &'a Broker, cluster: &ClusterState, replicas
         PARTITION.many(name, Value, help, flags)
     };
     let changes = broker.replicas.isr_changes();
-    let (log_manager, sockets) = (Group("log", "LogManager"), Group("server", "socket-server-metrics"));
+    let log_manager = Group("log", "LogManager");
+    let sockets = Group("server", "socket-server-metrics");
     let offline = replicas.log_dirs.iter().filter(|directory| !directory.online).count() as u64;
     let sizes = replicas.hosted.iter().map(|it| of_partition(it, it.size_bytes() as i64));
     let assigned = replicas.led_here.iter().map(|(it, _)| {

@@ -60,7 +60,9 @@ mod tests {
 
     #[test]
     fn percentiles_forget_old_requests_and_the_count_does_not() {
-        let (metrics, times, start) = (Metrics::default(), RequestTimes::default(), Instant::now());
+        let metrics = Metrics::default();
+        let times = RequestTimes::default();
+        let start = Instant::now();
         let check = |at_s, durations: &[f64], expected: &str| {
             let histogram = metrics.request_duration.get_or_create(&ApiLabel { api: "Produce" }).clone();
             durations.iter().for_each(|seconds| histogram.observe(*seconds));

@@ -58,7 +58,8 @@ fn a_running_broker_replaces_a_failed_holder_before_a_starting_one() {
 
 #[test]
 fn an_adoption_wins_against_a_later_renewal() {
-    let (renewed, adopted) = (successor(Claim::default()), adoption(Claim::default()));
+    let renewed = successor(Claim::default());
+    let adopted = adoption(Claim::default());
     assert_eq!([renewed, adopted].map(|own| has_conflict(own, &[renewed, adopted])), [true, false]);
     assert_eq!([renewed, adopted, successor(adopted)].map(adoptions), [0, 1, 1]);
 }
@@ -72,7 +73,8 @@ fn the_claims_below_the_floor_change_no_decision() {
         let decide = |floor: u64| {
             let chosen =
                 (0_u32..).zip(candidates).filter(|(bit, it)| (subset >> *bit) & 1 == 1 && floor <= it.sequence);
-            let (stored, inherited) = (chosen.map(|(_, it)| it).collect(), claim(inherited, 1));
+            let stored = chosen.map(|(_, it)| it).collect();
+            let inherited = claim(inherited, 1);
             let view = View { inherited, earlier: own, own, stored, is_holder: true, age: 1, ..View::default() };
             (view.step(), view.step() != Step::Refuse && view.is_confirmed())
         };
@@ -94,7 +96,8 @@ impl Model {
     /// Any request that a cluster has ever sent may take effect, also late or again.
     fn successors(&self, cluster: usize) -> Vec<Self> {
         let of = |sequence| claim(sequence, if sequence == 0 { 0 } else { cluster as u64 });
-        let (own, stored) = (of(self.sequences[cluster]), Vec::from_iter(self.stored.iter().copied()));
+        let own = of(self.sequences[cluster]);
+        let stored = Vec::from_iter(self.stored.iter().copied());
         let view = View { earlier: own, own, stored, is_holder: true, age: 1, ..View::default() };
         let with = |change: &dyn Fn(&mut Self)| {
             let mut next = self.clone();
@@ -116,7 +119,8 @@ impl Model {
 
 #[test]
 fn in_every_order_of_requests_at_most_one_cluster_writes() {
-    let (mut seen, mut open) = (BTreeSet::new(), vec![Model::default()]);
+    let mut seen = BTreeSet::new();
+    let mut open = vec![Model::default()];
     while let Some(model) = open.pop() {
         assert!(model.writers.len() <= 1, "{:?}", model.stored);
         open.extend((0..3).flat_map(|cluster| model.successors(cluster)).filter(|next| seen.insert(next.clone())));

@@ -174,7 +174,8 @@ impl Store for Bucket {
             return Box::pin(async move { Ok(self.list(directory).await?.objects) });
         }
         self.limit(self.call(Request::List, async move {
-            let (start, directory) = (self.path(&format!("{directory}/{start}")), self.path(directory));
+            let start = self.path(&format!("{directory}/{start}"));
+            let directory = self.path(directory);
             let found: Vec<_> = self.client.list_with_offset(Some(&directory), &start).try_collect().await?;
             let is_child = |path: &&Path| path.prefix_match(&directory).is_some_and(|rest| rest.count() == 1);
             let children = found.iter().map(|object| &object.location).filter(is_child);

@@ -49,7 +49,8 @@ impl Directory {
         bytes: u64,
         work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        let (root, threads) = (Arc::clone(&self.root), Arc::clone(&self.threads));
+        let root = Arc::clone(&self.root);
+        let threads = Arc::clone(&self.threads);
         let done = async move {
             let permit = threads.acquire_owned().await;
             task::blocking(move || {
@@ -79,7 +80,8 @@ impl Directory {
 
 impl Store for Directory {
     fn put<'a>(&'a self, key: &'a str, parts: Vec<Bytes>) -> Response<'a, ()> {
-        let (path, bytes) = (self.root.join(key), parts.iter().map(|part| part.len() as u64).sum());
+        let path = self.root.join(key);
+        let bytes = parts.iter().map(|part| part.len() as u64).sum();
         let cluster = key.split('/').next().and_then(layout::parse_cluster_directory);
         let marker = cluster.map(layout::marker).filter(|marker| marker != key);
         let written = self.run(bytes, move |root| {
@@ -91,7 +93,8 @@ impl Store for Directory {
     }
 
     fn get<'a>(&'a self, key: &'a str, range: Option<Range<u64>>) -> Response<'a, Bytes> {
-        let (path, bytes) = (self.root.join(key), range.as_ref().map_or(0, |range| range.end - range.start));
+        let path = self.root.join(key);
+        let bytes = range.as_ref().map_or(0, |range| range.end - range.start);
         Box::pin(async move {
             self.run(bytes, move |_| read(&path, range)).await.map_err(|error| match error.kind() {
                 ErrorKind::NotFound => StoreError::NotFound(key.to_owned()),

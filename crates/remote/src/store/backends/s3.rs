@@ -45,7 +45,8 @@ pub fn connect(location: Location, values: Values<'_>) -> Result<Bucket, Connect
 
 /// Without keys, `object_store` would ask the cloud's metadata service. Only the setting allows that.
 fn with_credentials(builder: AmazonS3Builder, values: Values<'_>) -> Result<AmazonS3Builder, ConnectError> {
-    let (id, token) = (printable(values, KEY_ID)?, printable(values, SESSION_TOKEN)?);
+    let id = printable(values, KEY_ID)?;
+    let token = printable(values, SESSION_TOKEN)?;
     match (id, values.text(SECRET), values.boolean(INSTANCE_CREDENTIALS)) {
         (Some(id), Some(secret), false) => {
             let builder = builder.with_access_key_id(id).with_secret_access_key(secret);
@@ -60,7 +61,8 @@ fn with_credentials(builder: AmazonS3Builder, values: Values<'_>) -> Result<Amaz
 }
 
 fn with_encryption(mut builder: AmazonS3Builder, values: Values<'_>) -> Result<AmazonS3Builder, ConnectError> {
-    let (algorithm, kms_key) = (algorithm(values, SSE), printable(values, SSE_KMS_KEY)?);
+    let algorithm = algorithm(values, SSE);
+    let kms_key = printable(values, SSE_KMS_KEY)?;
     if kms_key.is_some() && !matches!(algorithm.as_deref(), Some("aws:kms" | "aws:kms:dsse")) {
         return Err(ConnectError::KmsKeyWithoutKms);
     }

@@ -131,7 +131,8 @@ impl Transport {
             frame
         });
         let stalled = async {
-            let (mut since, mut limit) = (Instant::now(), buffered.stall_timeout());
+            let mut since = Instant::now();
+            let mut limit = buffered.stall_timeout();
             while since.elapsed() < limit {
                 if timeout(Duration::from_secs(1), progress.notified()).await.is_ok() {
                     since = Instant::now();

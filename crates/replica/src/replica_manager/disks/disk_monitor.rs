@@ -128,7 +128,8 @@ impl DiskMonitor {
 
     /// Returns the request for the controller, if one is due.
     fn compare(&self) -> Option<BTreeMap<TopicPartition, IsrProposal>> {
-        let (image, mut round) = (self.broker.committed_image(), Round::default());
+        let image = self.broker.committed_image();
+        let mut round = Round::default();
         let State { verdicts, peers, last_request } = &mut *self.state.lock();
         for (index, (disk, timer)) in self.log_dirs.timed_disks().enumerate() {
             let verdict = verdicts.entry(index).or_default();
@@ -176,7 +177,8 @@ impl DiskMonitor {
         faster_now: &BTreeSet<BrokerId>,
         round: &mut Round,
     ) -> bool {
-        let (mut is_avoided, mut configs) = (false, BTreeMap::new());
+        let mut is_avoided = false;
+        let mut configs = BTreeMap::new();
         for partition in self.partitions.all().iter().filter(|partition| Arc::ptr_eq(&partition.disk(), disk)) {
             let id = partition.id();
             let Some(state) = self.broker.assignment(id, image) else { continue };
@@ -247,7 +249,8 @@ impl Peer {
         let channel = NodeChannel::new(&NodeAddress::new(id, endpoint), Plane::Data);
         tasks.spawn(async move {
             while requests.changed().await.is_ok() {
-                let (request, sent) = (requests.borrow_and_update().clone(), Instant::now());
+                let request = requests.borrow_and_update().clone();
+                let sent = Instant::now();
                 let answer = disks::compare(channel.clone(), request, CALL_TIMEOUT).await;
                 answers.send_replace(answer.ok().map(|time| (time, sent)));
             }

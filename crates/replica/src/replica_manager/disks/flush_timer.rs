@@ -64,7 +64,9 @@ impl FlushTimer {
         if probing_since.is_some() || !self.times().is_probe_due(self.now_ms()) {
             return;
         }
-        let (timer, path, began) = (Arc::clone(self), directory.join(PROBE_FILE), Instant::now());
+        let timer = Arc::clone(self);
+        let path = directory.join(PROBE_FILE);
+        let began = Instant::now();
         *probing_since = Some(began);
         tasks.spawn(async move {
             match task::blocking(move || probe(&path)).await {
@@ -80,7 +82,8 @@ impl FlushTimer {
         if !self.times().is_in_slow_period(self.now_ms()) {
             return;
         }
-        let (timer, due) = (Arc::clone(self), Instant::now() + SLEEP * SLEEPS);
+        let timer = Arc::clone(self);
+        let due = Instant::now() + SLEEP * SLEEPS;
         tasks.spawn(async move {
             for _ in 0..SLEEPS {
                 tokio::time::sleep(SLEEP).await;

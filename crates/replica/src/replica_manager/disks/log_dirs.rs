@@ -162,7 +162,8 @@ impl LogDirs {
     /// Records the broker's epoch in every directory, and retries while one is full.
     pub async fn record_broker_epoch(self: Arc<Self>, broker: Arc<LocalBroker>) {
         loop {
-            let (log_dirs, epoch) = (Arc::clone(&self), broker.epoch());
+            let log_dirs = Arc::clone(&self);
+            let epoch = broker.epoch();
             let write = move |disk: &Arc<Disk>| {
                 disk.log_dir.write_last_broker_epoch(epoch).inspect_err(|error| disk.on_error(error))
             };

@@ -183,7 +183,8 @@ impl LogMover {
 async fn run(mover: Weak<LogMover>, partition: Arc<Partition>, log_move: Arc<Move>) {
     let source = partition.disk();
     let outcome = copy_and_switch(&mover, &partition, &log_move).await;
-    let (from, to) = (source.log_dir.path().display(), log_move.target.log_dir.path().display());
+    let from = source.log_dir.path().display();
+    let to = log_move.target.log_dir.path().display();
     match outcome {
         Ok(true) => info!(partition = %partition.name(), %from, %to, "moved the replica"),
         Ok(false) => info!(partition = %partition.name(), %to, "the move was cancelled"),
@@ -265,7 +266,8 @@ async fn run_blocking<T: Send + 'static>(
     log_move: &Move,
     work: impl FnOnce(&Arc<Partition>, &Arc<Disk>) -> T + Send + 'static,
 ) -> T {
-    let (partition, target) = (Arc::clone(partition), Arc::clone(&log_move.target));
+    let partition = Arc::clone(partition);
+    let target = Arc::clone(&log_move.target);
     task::blocking(move || work(&partition, &target)).await
 }
 

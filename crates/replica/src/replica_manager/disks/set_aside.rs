@@ -72,7 +72,9 @@ impl SetAsideSweeper {
         partitions: &Arc<HostedPartitions>,
         applied: &watch::Receiver<Arc<ClusterImage>>,
     ) -> Arc<Self> {
-        let (broker, log_dirs, applied) = (Arc::clone(broker), Arc::clone(log_dirs), applied.clone());
+        let broker = Arc::clone(broker);
+        let log_dirs = Arc::clone(log_dirs);
+        let applied = applied.clone();
         Arc::new(Self {
             broker,
             log_dirs,
@@ -123,7 +125,8 @@ impl SetAsideSweeper {
         let redundancy_of = |item: &SetAsideItem| self.redundancy(item, &image);
         let config = &self.broker.config;
         let separate = (!config.log_dirs.contains(&config.metadata_log_dir)).then_some(&*config.metadata_log_dir);
-        let (mut stores, mut has_succeeded) = (self.stores.lock(), true);
+        let mut stores = self.stores.lock();
+        let mut has_succeeded = true;
         for directory in self.log_dirs.healthy_disks().map(|disk| disk.log_dir.path()).chain(separate) {
             let store: Result<_, StorageError> = match stores.entry(directory.to_owned()) {
                 Entry::Occupied(store) => Ok(store.into_mut()),

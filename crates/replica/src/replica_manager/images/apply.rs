@@ -46,7 +46,8 @@ impl ImageApplier {
         assigned: watch::Sender<Arc<ClusterImage>>,
         applied: watch::Sender<Arc<ClusterImage>>,
     ) -> Arc<Self> {
-        let (broker, mover) = (Arc::clone(broker), Arc::clone(mover));
+        let broker = Arc::clone(broker);
+        let mover = Arc::clone(mover);
         Arc::new(Self { broker, roles, opener, remover, mover, assigned, applied, applying: Semaphore::new(1) })
     }
 

@@ -25,7 +25,8 @@ pub(crate) fn changed_partitions(before: &ClusterImage, image: &ClusterImage) ->
 
 /// The brokers whose registration was added, removed or changed.
 pub(crate) fn changed_brokers(before: &ClusterImage, image: &ClusterImage) -> BTreeSet<BrokerId> {
-    let (old, new) = (&before.brokers, &image.brokers);
+    let old = &before.brokers;
+    let new = &image.brokers;
     if Arc::ptr_eq(old, new) {
         return BTreeSet::new();
     }

@@ -85,7 +85,8 @@ impl LogRemover {
             task::blocking(move || remove(batch, Some(Instant::now() + REMOVE_BATCH_TIME))).await;
         // A backlog fills its batches without waiting.
         if remaining.is_empty() && count < REMOVE_BATCH {
-            let (mut refilled_at, now) = (self.refilled_at.lock(), Instant::now());
+            let mut refilled_at = self.refilled_at.lock();
+            let now = Instant::now();
             let charged = now.max(*refilled_at) + checkpoint_time * CHECKPOINT_TIME_DIVISOR;
             *refilled_at = charged.min(now + BURST_PERIOD + MAX_PAUSE);
         }

@@ -114,7 +114,8 @@ impl RoleAssigner {
             if let Some(log) = partition.take_log_to_remove(error) {
                 partition.set_discard_policy(discard_policy(image, partition.id(), self.broker.id()));
                 let disposal = disposal.unless_kept(partition.reason_to_keep(&log));
-                let (partition, disk) = (partition.name().clone(), partition.disk());
+                let disk = partition.disk();
+                let partition = partition.name().clone();
                 self.remover.enqueue(UnwantedLog { partition, log, disk, disposal });
             }
         }

@@ -49,7 +49,8 @@ impl Checkpointer {
         assigned: &watch::Receiver<Arc<ClusterImage>>,
         applied: &watch::Receiver<Arc<ClusterImage>>,
     ) -> Arc<Self> {
-        let (log_dirs, partitions) = (Arc::clone(log_dirs), Arc::clone(partitions));
+        let log_dirs = Arc::clone(log_dirs);
+        let partitions = Arc::clone(partitions);
         Arc::new(Self {
             broker_id,
             log_dirs,

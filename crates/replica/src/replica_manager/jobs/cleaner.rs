@@ -106,7 +106,9 @@ impl LogCleaner {
                 maintained = Instant::now();
             }
             while let Some((partition, pass, config)) = passes.next_pass(&cleaner).await {
-                let (id, outcome_sender, budget) = (partition.id(), outcome_sender.clone(), Arc::clone(&budget));
+                let id = partition.id();
+                let outcome_sender = outcome_sender.clone();
+                let budget = Arc::clone(&budget);
                 let has_worked = Arc::clone(&passes.has_worked);
                 let partitions = Arc::downgrade(&cleaner.partitions);
                 let task = task::spawn(async move {
@@ -134,7 +136,8 @@ impl LogCleaner {
     /// Removes the files of replaced segments without waiting for the next retention check, and rolls the active segments
     /// that are overdue. It runs once per backoff, or a producer of old timestamps would cause one pass after another.
     fn maintain_logs(&self) {
-        let (now, time) = (clock::now(), self.clock.read());
+        let now = clock::now();
+        let time = self.clock.read();
         let config = self.config.cleaner();
         let may_clean = config.is_enabled
             && config.threads > 0
@@ -199,7 +202,8 @@ impl Passes {
         let lacks_space = |partition: &&Arc<Partition>| self.without_space.contains_key(&partition.id());
         let without_space = Vec::from_iter(partitions.iter().filter(lacks_space).cloned());
         partitions.retain(|partition| !is_paused && is_available(partition.id()));
-        let (status, shortages) = (Arc::clone(&self.status), self.without_space.clone());
+        let status = Arc::clone(&self.status);
+        let shortages = self.without_space.clone();
         let (next, without_space) = task::blocking(move || {
             let is_due = |partition: &Arc<Partition>| {
                 partition.cleanable_range(time.now).is_some_and(|(range, min_ratio)| range.is_due(min_ratio))
@@ -282,7 +286,8 @@ mod tests {
 
     #[test]
     fn a_log_without_space_is_retried_when_its_output_fits_or_much_later() {
-        let (shortage, backoff) = (Shortage { needed_bytes: 100, since: Instant::now() }, Duration::from_secs(15));
+        let shortage = Shortage { needed_bytes: 100, since: Instant::now() };
+        let backoff = Duration::from_secs(15);
         let check = |(available_bytes, seconds)| {
             shortage.is_worth_retrying(available_bytes, backoff, shortage.since + Duration::from_secs(seconds))
         };

@@ -97,7 +97,8 @@ impl ClockMonitor {
         // An earlier image may lack the other brokers.
         drop(self.broker.controller.images().wait_for(|image| self.broker.is_registered_in(image)).await);
         loop {
-            let (nodes, offset_ms) = (self.nodes(), self.clock.local_offset_ms());
+            let nodes = self.nodes();
+            let offset_ms = self.clock.local_offset_ms();
             self.read_clocks(&nodes).await;
             if self.first_comparison.is_some() && !self.cached.is_empty() {
                 // A cached time counts from its second reading.
@@ -125,7 +126,8 @@ impl ClockMonitor {
 
     /// The other voters, then the live brokers, then the fenced ones.
     fn nodes(&self) -> BTreeMap<BrokerId, Endpoint> {
-        let (voters, image) = (self.broker.controller.voters().endpoints, self.broker.committed_image());
+        let voters = self.broker.controller.voters().endpoints;
+        let image = self.broker.committed_image();
         let mut brokers: Vec<_> = image.brokers.values().filter(|it| !voters.contains_key(&it.broker_id)).collect();
         brokers.sort_by_key(|broker| broker.fenced);
         let nodes = voters.into_iter().chain(brokers.iter().map(|broker| (broker.broker_id, broker.peer.clone())));
@@ -133,7 +135,8 @@ impl ClockMonitor {
     }
 
     async fn read_clocks(&mut self, nodes: &BTreeMap<BrokerId, Endpoint>) {
-        let (began_ms, local_offset_ms) = (self.clock.monotonic_ms(), self.clock.local_offset_ms());
+        let began_ms = self.clock.monotonic_ms();
+        let local_offset_ms = self.clock.local_offset_ms();
         self.readings.retain(|id, reading| nodes.contains_key(id) && began_ms - reading.at_ms < MAX_READING_AGE_MS);
         self.cached.retain(|id, _| nodes.contains_key(id));
         self.publish();

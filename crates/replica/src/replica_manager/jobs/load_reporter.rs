@@ -127,7 +127,9 @@ impl LoadReporter {
 
     /// A new controller and an operator's request wait for new reports.
     fn is_due(&self, reported: &ClusterImage, image: &ClusterImage) -> bool {
-        let (before, after, id) = (&reported.balancer, &image.balancer, self.broker.id());
+        let before = &reported.balancer;
+        let after = &image.balancer;
+        let id = self.broker.id();
         let is_asked = (before.is_paused, &before.brokers, &before.rebalance, before.pinned.len())
             != (after.is_paused, &after.brokers, &after.rebalance, after.pinned.len());
         let is_moving = || after.moves.keys().any(|partition| self.broker.assignment(*partition, image).is_some());
@@ -145,7 +147,8 @@ impl LoadReporter {
         let started = std::mem::take(&mut self.relocating);
         for &id in image.balancer.moves.keys().chain(&started) {
             let Some(partition) = self.partitions.get(id) else { continue };
-            let (current, wanted) = (partition.disk(), image.balancer.target_directory(id, self.broker.id()));
+            let current = partition.disk();
+            let wanted = image.balancer.target_directory(id, self.broker.id());
             let target = self.log_dirs.healthy_disks().find(|disk| Some(disk.log_dir.directory_id()) == wanted);
             match target.filter(|target| !Arc::ptr_eq(target, &current)) {
                 Some(target) if self.mover.start_balancing_move(id, target.log_dir.path()).is_ok() => {
@@ -160,13 +163,15 @@ impl LoadReporter {
 
     /// Blocks while a disk does.
     fn measure(mut self, image: &ClusterImage) -> (Self, LoadReport) {
-        let (now, config) = (Instant::now(), Arc::clone(&self.broker.config));
+        let now = Instant::now();
+        let config = Arc::clone(&self.broker.config);
         let elapsed = now - std::mem::replace(&mut self.measured_at, now);
         let mut before = std::mem::take(&mut self.replicas);
         let futures = self.log_dirs.healthy_disks().flat_map(|disk| self.mover.future_replicas_on(disk));
         let futures = BTreeMap::from_iter(futures.map(|future| (future.partition.id(), future.size_bytes)));
         for partition in self.partitions.all() {
-            let (disk, traffic) = (partition.disk(), partition.traffic());
+            let disk = partition.disk();
+            let traffic = partition.traffic();
             if disk.has_failed.load(Ordering::Acquire) {
                 continue;
             }
@@ -206,7 +211,8 @@ impl LoadReporter {
     }
 
     fn directory(&self, disk: &Disk) -> DirectoryLoad {
-        let (directory_id, path) = (disk.log_dir.directory_id(), disk.log_dir.path());
+        let directory_id = disk.log_dir.directory_id();
+        let path = disk.log_dir.path();
         // As for appends, a file system that does not report its space is not full.
         let unknown = fs::Space { total_bytes: 1 << 56, available_bytes: 1 << 56 };
         let space = fs::usable_space(path).ok().filter(|space| space.total_bytes > 0).unwrap_or(unknown);

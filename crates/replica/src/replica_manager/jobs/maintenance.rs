@@ -70,8 +70,8 @@ impl Maintenance {
 
     /// Deletes the segments and the producers that have expired. Blocks on the disk. Returns whether nothing has failed.
     pub fn apply_retention(&self) -> bool {
-        let (expiration_ms, now) =
-            (self.config.number("producer.id.expiration.ms"), self.context.clock.deletion_time());
+        let expiration_ms = self.config.number("producer.id.expiration.ms");
+        let now = self.context.clock.deletion_time();
         if self.config.is_cleanup_paused(now) {
             return true;
         }

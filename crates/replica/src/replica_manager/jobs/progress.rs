@@ -74,7 +74,8 @@ fn line((id, entry): (&TopicPartition, &Entry)) -> String {
 
 fn parse(line: &str) -> Option<(TopicPartition, Entry)> {
     let words = Vec::from_iter(line.split(' '));
-    let (topic_id, partition) = (TopicId(words.first()?.parse().ok()?), PartitionIndex(words.get(1)?.parse().ok()?));
+    let topic_id = TopicId(words.first()?.parse().ok()?);
+    let partition = PartitionIndex(words.get(1)?.parse().ok()?);
     let number = |index: usize| words.get(index)?.parse().ok();
     let pair = |index| Some((TimestampMs(number(index)?), Offset(number(index + 1)?)));
     let entry = Entry {

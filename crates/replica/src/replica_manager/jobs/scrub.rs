@@ -55,7 +55,9 @@ impl Scrubber {
         progress: &Arc<JobProgress>,
         applied: &watch::Receiver<Arc<ClusterImage>>,
     ) -> Arc<Self> {
-        let (broker, partitions, progress) = (Arc::clone(broker), Arc::clone(partitions), Arc::clone(progress));
+        let broker = Arc::clone(broker);
+        let partitions = Arc::clone(partitions);
+        let progress = Arc::clone(progress);
         Arc::new(Self { broker, partitions, progress, applied: applied.clone(), quota: Quota::default() })
     }
 
@@ -66,12 +68,15 @@ impl Scrubber {
             return;
         };
         let Some(interval) = broker.config.storage.scrub_interval else { return };
-        let (mut job, mut pause) = (scheduler.job("scrub").with_period(interval), Duration::ZERO);
+        let mut job = scheduler.job("scrub").with_period(interval);
+        let mut pause = Duration::ZERO;
         drop(applied.wait_for(|image| broker.is_registered_in(image)).await);
         loop {
             job.wait(std::mem::replace(&mut pause, interval.min(MAX_PAUSE))).await;
             let Some(scrubber) = scrubber.upgrade() else { return };
-            let (started, mut round, mut is_complete) = (Instant::now(), Round::default(), true);
+            let started = Instant::now();
+            let mut round = Round::default();
+            let mut is_complete = true;
             let due = scrubber.due_partitions(interval);
             if !due.is_empty() {
                 let stored_bytes = scrubber.partitions.all().iter().map(|partition| partition.size_bytes()).sum();
@@ -94,7 +99,8 @@ impl Scrubber {
 
     /// With how long each has been due, longest first. A partition that has never been scrubbed becomes due now.
     fn due_partitions(&self, interval: Duration) -> Vec<(Duration, Arc<Partition>)> {
-        let (now, mut due) = (clock::now(), vec![]);
+        let now = clock::now();
+        let mut due = vec![];
         let interval_ms = i64::try_from(interval.as_millis()).unwrap_or(i64::MAX);
         let never = Scrubbed { time: TimestampMs(now.0.saturating_sub(interval_ms)), next_offset: Offset(0) };
         for partition in self.partitions.all() {

@@ -162,7 +162,8 @@ impl IsolationDetector {
 
     /// The live brokers whose promise this one lacks.
     fn silent_brokers(&self) -> BTreeSet<BrokerId> {
-        let (image, now_ms) = (self.applied.borrow().clone(), self.context.now_ms());
+        let image = self.applied.borrow().clone();
+        let now_ms = self.context.now_ms();
         let held = self.context.held_promises.read();
         let silent = image.live_brokers().filter(|broker| !held.is_answering(broker.broker_id, now_ms));
         silent.map(|broker| broker.broker_id).collect()

@@ -36,7 +36,8 @@ impl LinkMonitor {
     }
 
     pub async fn check(self: Arc<Self>) {
-        let (mut waiting, mut suspects) = (self.context.active_partitions(), BTreeSet::new());
+        let mut waiting = self.context.active_partitions();
+        let mut suspects = BTreeSet::new();
         let sampled = waiting.iter().step_by(waiting.len().div_ceil(SAMPLED_PARTITIONS).max(1));
         let sampled = Vec::from_iter(sampled.flat_map(|partition| partition.awaited_followers()));
         self.context.follower_links.on_sampled_lags(&sampled);

@@ -89,7 +89,8 @@ impl LogEndReporter {
         let mut lost = self.partitions.absent();
         let mut reports = self.context.reports.0.lock();
         // Read under the lock, so that it is no older than the image that caused a report.
-        let (image, own_id) = (self.broker.committed_image(), self.broker.id());
+        let image = self.broker.committed_image();
+        let own_id = self.broker.id();
         let assigned = |id: &TopicPartition| self.broker.assignment(*id, &image);
         reports.retain(|id, reports| {
             let state = ElectionState::of(&image, *id);

@@ -49,7 +49,8 @@ pub(crate) fn give(broker: &LocalBroker, context: &PartitionContext, request: &P
 /// Renews this broker's promises whenever its heartbeats are late. Each other broker has at most one request in flight.
 pub(crate) async fn renew(broker: Arc<LocalBroker>, context: Arc<PartitionContext>) {
     let mut clients: BTreeMap<BrokerId, (Endpoint, Arc<Client>)> = BTreeMap::new();
-    let (mut requests, mut asked) = (FuturesUnordered::new(), BTreeSet::new());
+    let mut requests = FuturesUnordered::new();
+    let mut asked = BTreeSet::new();
     let mut offset = None;
     loop {
         context.forget_expired_promises();
@@ -90,7 +91,8 @@ fn apply_image(context: &PartitionContext, image: &ClusterImage) {
 
 /// Returns `recipient` when it is time to ask it again.
 async fn ask(context: &PartitionContext, client: Arc<Client>, cluster_id: String, recipient: BrokerId) -> BrokerId {
-    let (asked_at_ms, next) = (context.now_ms(), Instant::now() + RENEWAL_INTERVAL);
+    let asked_at_ms = context.now_ms();
+    let next = Instant::now() + RENEWAL_INTERVAL;
     let known = context.held_promises.read().known(recipient);
     let offsets = known.iter().map(|leaderships| leaderships.offset).collect();
     match client.ask(PromiseRequest::new(cluster_id, context.node_id, recipient, offsets), REQUEST_TIMEOUT).await {

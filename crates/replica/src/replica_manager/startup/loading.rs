@@ -44,7 +44,8 @@ pub(crate) async fn load_all(broker: &Arc<LocalBroker>, logs: &LogManager) -> Re
     let mut epochs = BTreeSet::new();
     let mut last_error = None;
     let load = |log_dir: Arc<LogDir>| {
-        let (broker, loading) = (Arc::clone(broker), Arc::clone(&log_dir));
+        let broker = Arc::clone(broker);
+        let loading = Arc::clone(&log_dir);
         (log_dir, task::spawn(async move { load_directory(broker, &loading).await }))
     };
     logs.prepare_loading().await;
@@ -134,7 +135,8 @@ async fn load_directory(
 
 /// Logs any loss that recovery found. Returns whether the loss makes the last shutdown count as unclean.
 fn check_for_new_loss(log: &LoadedLog) -> bool {
-    let (verdict, RecoveryReport { lost_below, hole_from, .. }) = (log.verdict(), &log.recovery);
+    let verdict = log.verdict();
+    let RecoveryReport { lost_below, hole_from, .. } = &log.recovery;
     if let Some(cause) = verdict.corrupt {
         error!(
             name: "until-replicated",

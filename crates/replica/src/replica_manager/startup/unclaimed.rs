@@ -86,7 +86,9 @@ mod tests {
         let topic = TopicImage { topic_id: known, name: "t".to_owned(), partitions };
         Arc::make_mut(&mut image.topics).insert(known, Arc::new(topic));
         let hosted = HostedTopics::new(MetadataOffset(10), [known, deleted]);
-        let (older, later, recovered) = (9, 11, 1 << 50);
+        let older = 9;
+        let later = 11;
+        let recovered = 1 << 50;
         for (name, topic_id, epoch, offset, expected) in [
             ("t-0", known, 4, later, Some(Delete)),
             ("t-0", known, 5, later, Some(SetAside(Unassigned))),
@@ -101,7 +103,8 @@ mod tests {
             ("t-0", foreign, 4, later, Some(SetAside(UnknownTopicId))),
         ] {
             image.offset = MetadataOffset(offset);
-            let (partition, last_epoch) = (name.parse().expect("a name"), Some(LeaderEpoch(epoch)));
+            let partition = name.parse().expect("a name");
+            let last_epoch = Some(LeaderEpoch(epoch));
             let found = |is_other| disposal(&partition, topic_id, last_epoch, &hosted, is_other, &image);
             assert_eq!(found(false), expected, "{name} {topic_id} {epoch} {offset}");
             assert!(

@@ -27,7 +27,8 @@ fn a_cold_read_for_one_partition_does_not_block_the_others_in_the_stream() {
         let mut cluster = Cluster::start(2, &[]).await;
         let topic_id = cluster.create_topic("t", &[&[1, 2], &[1, 2]], &[("vltava.durability", "flush")]);
         let [missed, hot] = [0, 1].map(|index| TopicPartition { topic_id, partition: PartitionIndex(index) });
-        let (leader_of_missed, leader_of_hot) = (cluster.leader(missed).await, cluster.leader(hot).await);
+        let leader_of_missed = cluster.leader(missed).await;
+        let leader_of_hot = cluster.leader(hot).await;
         cluster.kill(2).await;
         append(&leader_of_missed, Acks::Leader, &batch(&["a"])).expect("the replica is the leader");
         // The files of an idle log are closed, and opening them may block on the disk.

@@ -362,7 +362,8 @@ impl Cluster {
         let partition = image.partition(id.topic_id, id.partition).expect("the partition exists");
         let Some(leader) = partition.leader.filter(|_| image.successors.contains_key(&id)) else { return };
         let with_epoch = |id: &BrokerId| (*id, image.brokers[id].broker_epoch);
-        let (leader_epoch, partition_epoch) = (partition.leader_epoch, partition.partition_epoch);
+        let leader_epoch = partition.leader_epoch;
+        let partition_epoch = partition.partition_epoch;
         let new_isr = partition.isr.iter().map(with_epoch).collect();
         let proposals = BTreeMap::from([(id, IsrProposal { leader_epoch, partition_epoch, new_isr })]);
         self.quorum.call(&crate::isr::request(leader, with_epoch(&leader).1, &proposals));

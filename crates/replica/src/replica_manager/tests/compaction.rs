@@ -250,7 +250,8 @@ async fn a_replica_that_copies_from_two_leaders_does_not_resurrect_a_deleted_key
         ];
         let replicas: &[i32] = if is_added { &[1, 2] } else { &[1, 2, 3] };
         let id = partition_of(cluster.create_topic("t", &[replicas], &configs));
-        let (first, second) = (cluster.leader(id).await, cluster.replica(2, id).await);
+        let first = cluster.leader(id).await;
+        let second = cluster.replica(2, id).await;
         write(&first, &record_of_deleted_key(Some(b"value"))).await;
         for round in 0..10 {
             write(&first, &round_of_keys(round)).await;

@@ -802,7 +802,8 @@ async fn switching_to_page_cache_mode_during_a_move_removes_the_targets_flushed_
     let configs = Configs { image: &cluster.quorum.image(), broker_id: BrokerId(1), properties: &properties };
     let config = Arc::new(PartitionConfig::new(configs.topic(id.topic_id), &cluster.broker(1).manager.broker.config));
     let copy = complete_copy(&leader, &b);
-    let (moved, configured) = (Arc::clone(&leader), Arc::clone(&leader));
+    let moved = Arc::clone(&leader);
+    let configured = Arc::clone(&leader);
     let finish = move || assert!(moved.relocate(copy, &b).expect("the disks work").is_none());
     one_after_the_other(&leader, finish, move || configured.on_config(config)).await;
     assert!(fs::metadata(&flushed_marker).is_err(), "acknowledged records may be in the page cache only");
@@ -821,7 +822,9 @@ async fn a_moved_logs_start_offset_is_checkpointed_on_its_new_disk() {
     let _blocked = a.log_start_checkpoint.lock();
     leader.clean_up(TimestampMs(vltava_host::clock::now().value() + 10_000), i64::MAX).expect("the disk works");
     let copy = complete_copy(&leader, &a);
-    let (moved, manager, target) = (Arc::clone(&leader), Arc::clone(&cluster.broker(1).manager), Arc::clone(&a));
+    let moved = Arc::clone(&leader);
+    let manager = Arc::clone(&cluster.broker(1).manager);
+    let target = Arc::clone(&a);
     let finish = move || assert!(moved.relocate(copy, &target).expect("the disks work").is_none());
     one_after_the_other(&leader, finish, move || assert!(manager.jobs.checkpointer.checkpoint_log_starts(&b))).await;
     assert!(leader.log_start_to_checkpoint(&a).is_some(), "the log start is not yet in this disk's checkpoint");
@@ -836,7 +839,9 @@ async fn a_move_that_waits_for_another_move_starts_from_that_moves_target() {
     let disks = disks_of(&cluster, 1);
     for (first, second) in [(1, 2), (0, 0)] {
         let finish = |target: &Arc<Disk>| {
-            let (moved, target, copy) = (Arc::clone(&leader), Arc::clone(target), complete_copy(&leader, target));
+            let moved = Arc::clone(&leader);
+            let copy = complete_copy(&leader, target);
+            let target = Arc::clone(target);
             move || {
                 let mut unfinished = moved.relocate(copy, &target).expect("the disks work");
                 while let Some(copy) = unfinished {

@@ -37,7 +37,8 @@ async fn leaderless_last_copy() -> (Cluster, Arc<Partition>) {
     let replica = cluster.leader(id).await;
     produce(&replica, &["a"]).await.expect("the replica is the leader");
     cluster.heartbeat(1, vec![id]);
-    let (manager, offset) = (&cluster.broker(1).manager, cluster.quorum.image().offset);
+    let manager = &cluster.broker(1).manager;
+    let offset = cluster.quorum.image().offset;
     until("the broker knows that the partition has no leader", || manager.applied_images().borrow().offset >= offset)
         .await;
     replica.on_corrupt(&StorageError::Corrupt { path: "t-0".into(), position: 0, reason: "on purpose".to_owned() });

@@ -11,7 +11,8 @@ async fn a_leader_serves_without_a_session_while_its_isr_follows_it() {
     let mut cluster = Cluster::start(3, &[]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1, 2, 3]], &[]));
     let pair = partition_of(cluster.create_topic("pair", &[&[1, 2]], &[]));
-    let (leader, pair) = (cluster.leader(id).await, cluster.leader(pair).await);
+    let leader = cluster.leader(id).await;
+    let pair = cluster.leader(pair).await;
     (1..=3).for_each(|broker| cluster.end_session(broker));
     until("the followers have promised", || leader.is_serving()).await;
     assert_eq!(produce(&leader, &["a"]).await, Ok(Offset(0)));

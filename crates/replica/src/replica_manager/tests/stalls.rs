@@ -31,7 +31,8 @@ async fn produce_and_fetch_continue_while_another_directory_stalls() {
     let flushes_hang = hang_disk_of(&stalled).await;
     let (lock_is_held, end) = mpsc::channel::<()>();
     let is_locked = Arc::new(AtomicBool::new(false));
-    let (partition, locked) = (Arc::clone(&stalled), Arc::clone(&is_locked));
+    let partition = Arc::clone(&stalled);
+    let locked = Arc::clone(&is_locked);
     let holder = task::spawn(task::blocking(move || {
         partition.with_log(|_, _| {
             locked.store(true, Ordering::Release);
@@ -41,7 +42,8 @@ async fn produce_and_fetch_continue_while_another_directory_stalls() {
     until("the lock is taken", || is_locked.load(Ordering::Acquire)).await;
     let started = Arc::new(AtomicUsize::new(0));
     let start_producer = |_| {
-        let (partition, started) = (Arc::clone(&stalled), Arc::clone(&started));
+        let partition = Arc::clone(&stalled);
+        let started = Arc::clone(&started);
         task::spawn(async move {
             started.fetch_add(1, Ordering::AcqRel);
             produce(&partition, &["late"]).await
@@ -75,7 +77,8 @@ async fn a_truncation_does_not_hold_up_the_other_partitions_of_its_stream() {
         produce(&cluster.leader(id).await, &["a"]).await.expect("all are in sync");
     }
     // Only broker 3 has this record, as if the leader had failed before sending it to broker 2.
-    let (ahead, epoch) = (cluster.replica(3, diverged).await, cluster.image_of(diverged).leader_epoch);
+    let ahead = cluster.replica(3, diverged).await;
+    let epoch = cluster.image_of(diverged).leader_epoch;
     cluster.kill(1).await;
     let mut lost = BatchBuilder::new().base_offset(Offset(1)).leader_epoch(epoch);
     lost.append(TimestampMs(1), None, Some(b"lost"), &[]);
@@ -106,7 +109,8 @@ async fn commits_do_not_wait_for_the_lock_of_a_dirty_partition() {
     let locked = cluster.leader(partition_of(cluster.create_topic("locked", &[&[1]], &[]))).await;
     let other = cluster.leader(partition_of(cluster.create_topic("other", &[&[1]], &[]))).await;
     let options = AppendOptions { origin: Origin::Client, acks: Acks::All, leader_epoch: None };
-    let (mut group, mut appends) = (FlushGroup::default(), Vec::new());
+    let mut group = FlushGroup::default();
+    let mut appends = Vec::new();
     for partition in [&locked, &other] {
         let batch = partition.validate_from_client(&batch(&["a"]), &options, None).await.expect("valid");
         appends.push(partition.append_in_group(batch, &options, None, &mut group).expect("appended"));

@@ -58,7 +58,8 @@ pub async fn read_ledger(
 }
 
 pub fn encode(topic: &str, key: &str, value: &impl Serialize) -> serde_json::Result<ProducerRecord> {
-    let (key, value) = (Some(key.to_owned().into()), Some(serde_json::to_vec(value)?.into()));
+    let key = Some(key.to_owned().into());
+    let value = Some(serde_json::to_vec(value)?.into());
     Ok(ProducerRecord { topic: topic.to_owned(), key, value, ..ProducerRecord::default() })
 }
 

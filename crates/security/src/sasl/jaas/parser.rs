@@ -85,7 +85,8 @@ impl<'a> Parser<'a> {
 
     fn expand(&self, value: String) -> Result<String, JaasError> {
         let Some(properties) = self.properties else { return Ok(value) };
-        let (mut expanded, mut rest) = (String::new(), value.as_str());
+        let mut expanded = String::new();
+        let mut rest = value.as_str();
         while let Some((before, after)) = rest.split_once("${")
             && let Some((name, after)) = after.split_once('}')
         {

@@ -88,7 +88,8 @@ impl Assertion {
 impl Signer {
     /// As in Kafka, the template overrides the settings' claims, and the times and the algorithm override both.
     fn content(&self) -> Result<String, String> {
-        let (mut header, mut claims) = (Claims::new(), self.claims.clone());
+        let mut header = Claims::new();
+        let mut claims = self.claims.clone();
         if let Some(path) = &self.template_file {
             let template: Claims = vltava_json::from_str(&settings::read_text(path)?)
                 .map_err(|error| format!("not a JSON object: {error}"))?;

@@ -138,7 +138,8 @@ impl Issuer {
 
     async fn token(&self) -> Result<String, ClientError> {
         let _requesting = self.requesting.lock().await;
-        let (cached, now) = (self.cached.lock().clone(), clock::now());
+        let cached = self.cached.lock().clone();
+        let now = clock::now();
         let token = match cached {
             Some(cached) if now < cached.refresh_at => cached,
             Some(cached) if now < cached.expires_at => self.request().await.unwrap_or_else(|error| {

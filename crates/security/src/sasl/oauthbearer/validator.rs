@@ -105,7 +105,8 @@ impl Validator {
             "oauthbearer.secured.OAuthBearerValidatorCallbackHandler",
         ];
         check_handler_class(settings, &handlers)?;
-        let (has_issuer, has_audience) = (settings.text(ISSUER).is_some(), !expected_audiences(settings).is_empty());
+        let has_issuer = settings.text(ISSUER).is_some();
+        let has_audience = !expected_audiences(settings).is_empty();
         for (setting, is_set, claim) in [(ISSUER, has_issuer, "issuer"), (AUDIENCE, has_audience, "audience")] {
             let waiver = format!("sasl.oauthbearer.allow.unverified.{claim}");
             if !settings.flag(&waiver)? && !is_set {
@@ -151,7 +152,8 @@ impl Validator {
             restrictions.check_expected_issuer(&expected)?;
         }
         // Strimzi's handler ignores these two, but an operator who has set them relies on them.
-        let (name, audiences) = (settings.text(ISSUER), expected_audiences(settings));
+        let name = settings.text(ISSUER);
+        let audiences = expected_audiences(settings);
         ring_provider::install();
         Ok(Self {
             trust: Trust::Issuer(Box::new(Issuer { name, audiences, keys })),

@@ -87,8 +87,9 @@ impl InitialUser {
     pub fn derived_entry(&self) -> String {
         let ScramCredential { salt, stored_key, server_key, iterations } = self.credential();
         let [salt, stored_key, server_key] = [salt, stored_key, server_key].map(|bytes| STANDARD.encode(bytes));
-        let (mechanism, name, quote) =
-            (self.mechanism.name(), &self.name, if self.name.contains('"') { "" } else { "\"" });
+        let mechanism = self.mechanism.name();
+        let name = &self.name;
+        let quote = if self.name.contains('"') { "" } else { "\"" };
         format!(
             "{mechanism}=[name={quote}{name}{quote},iterations={iterations},salt={salt},storedkey={stored_key},\
              serverkey={server_key}]"
@@ -103,7 +104,8 @@ impl InitialUser {
             Password::Clear(password) => &self.mechanism.salted_password(password.as_bytes(), &salt, self.iterations),
             Password::Salted(salted) => salted,
             Password::Derived { stored_key, server_key } => {
-                let (stored_key, server_key) = (stored_key.clone(), server_key.clone());
+                let stored_key = stored_key.clone();
+                let server_key = server_key.clone();
                 return ScramCredential { salt, stored_key, server_key, iterations: self.iterations };
             }
         };

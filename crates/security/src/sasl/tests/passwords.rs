@@ -103,7 +103,8 @@ fn only_the_log_says_that_a_user_has_another_mechanism() {
         let message = error.client_message(Mechanism::Scram(ScramMechanism::Sha256), false);
         (error.to_string(), (challenge, message))
     };
-    let ((reason, told), (_, told_if_unknown)) = (attempt(true), attempt(false));
+    let (reason, told) = attempt(true);
+    let (_, told_if_unknown) = attempt(false);
     assert_eq!(reason, "the client uses SCRAM-SHA-256, but the user has a credential only for SCRAM-SHA-512");
     assert_eq!(told, told_if_unknown);
 }
@@ -121,7 +122,8 @@ fn a_client_refuses_a_server_that_weakens_or_fakes_the_exchange() {
 
 #[tokio::test]
 async fn only_the_right_password_logs_in() {
-    let (user, password) = ("a,b=2C\u{17e}", "p\u{e4}ss word");
+    let user = "a,b=2C\u{17e}";
+    let password = "p\u{e4}ss word";
     let server = server(&format!(
         "sasl.enabled.mechanisms=PLAIN, SCRAM-SHA-256, SCRAM-SHA-512
          listener.name.client.plain.sasl.jaas.config={PLAIN_MODULE} required \"user_{user}\"=\"{password}\";"

@@ -68,7 +68,8 @@ fn server_with_options(lines: &str, options: &str) -> Result<ServerConfig, Confi
 
 #[tokio::test]
 async fn strimzis_options_decide_who_logs_in() {
-    let (key, file) = (Key::new("1"), tempfile::NamedTempFile::new().unwrap().into_temp_path());
+    let key = Key::new("1");
+    let file = tempfile::NamedTempFile::new().unwrap().into_temp_path();
     fs::write(&file, key.key_set()).unwrap();
     let options = format!(
         r#"oauth.jwks.endpoint.uri="file:{}" oauth.valid.issuer.uri="issuer" oauth.check.audience="true" oauth.client.id="kafka" oauth.username.claim="['user'].['name']" oauth.fallback.username.claim="sub" oauth.fallback.username.prefix="client-" oauth.custom.claim.check="!@.banned""#,
@@ -191,7 +192,8 @@ async fn a_token_needs_the_issuers_signature_and_the_expected_claims() {
 
 #[tokio::test]
 async fn an_unknown_key_id_fetches_the_keys_and_a_failed_fetch_keeps_the_old_ones() {
-    let (old, new) = (Key::new("old"), Key::new("new"));
+    let old = Key::new("old");
+    let new = Key::new("new");
     let too_large = new.key_set() + &" ".repeat(1024 * 1024);
     let (url, served) = http_server(vec![(200, old.key_set()), (200, too_large), (200, new.key_set())]).await;
     let server = server_with_keys(&url);

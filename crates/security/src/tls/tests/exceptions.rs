@@ -74,7 +74,8 @@ async fn admits(trusted: &[&Party], chain: &[&Party]) -> bool {
     let trusted: String = trusted.iter().map(|party| party.pem()).collect();
     let pairs =
         [&identity(&own)[..], &[("ssl.truststore.certificates", &trusted), ("ssl.client.auth", "required")]].concat();
-    let (acceptor, connector) = (Acceptor::new(&lookup(&pairs)).unwrap(), Connector::new(&lookup(&pairs)).unwrap());
+    let acceptor = Acceptor::new(&lookup(&pairs)).unwrap();
+    let connector = Connector::new(&lookup(&pairs)).unwrap();
     let key =
         crypto_provider().key_provider.load_private_key(PrivateKeyDer::Pkcs8(chain[0].key.serialize_der().into()));
     let chain = chain.iter().map(|party| CertificateDer::from(party.der.clone())).collect();
@@ -121,7 +122,8 @@ async fn admits_server(
 #[tokio::test]
 async fn a_version_1_leaf_needs_a_trusted_authoritys_signature() {
     for make in [Party::version_1, Party::version_3] {
-        let (root, namesake) = (make(authority("root"), None), make(authority("root"), None));
+        let root = make(authority("root"), None);
+        let namesake = make(authority("root"), None);
         let leaf = Party::version_1(named("localhost"), Some(&root));
         assert!(admits(&[&root], &[&leaf]).await);
         assert!(admits(&[&namesake, &root], &[&leaf, &root]).await);
@@ -151,7 +153,8 @@ async fn a_trusted_certificate_admits_only_itself() {
     let root = Party::version_3(authority("root"), None);
     for make in [Party::version_1, Party::version_3] {
         for (parameters, issuer) in [(named("localhost"), Some(&root)), (authority("localhost"), None)] {
-            let (listed, namesake) = (make(parameters.clone(), issuer), make(parameters, issuer));
+            let listed = make(parameters.clone(), issuer);
+            let namesake = make(parameters, issuer);
             assert!(admits(&[&listed], &[&listed]).await);
             assert!(!admits(&[&listed], &[&namesake, &listed]).await);
         }
@@ -215,8 +218,8 @@ async fn a_leaf_cannot_issue_certificates() {
 #[tokio::test]
 async fn the_peer_must_prove_that_it_has_the_key() {
     let root = Party::version_3(authority("root"), None);
-    let (signed, listed) =
-        (Party::version_1(named("localhost"), Some(&root)), Party::version_3(named("localhost"), None));
+    let signed = Party::version_1(named("localhost"), Some(&root));
+    let listed = Party::version_3(named("localhost"), None);
     for leaf in [&signed, &listed] {
         let without_key =
             Party { parameters: named("localhost"), key: KeyPair::generate().unwrap(), der: leaf.der.clone() };
@@ -229,7 +232,8 @@ async fn the_peer_must_prove_that_it_has_the_key() {
 async fn the_common_name_counts_as_the_host_name() {
     let root = Party::version_3(authority("root"), None);
     let leaf = Party::version_1(named("*.example.com"), Some(&root));
-    let (key, chain) = (leaf.key.serialize_pem(), leaf.pem());
+    let key = leaf.key.serialize_pem();
+    let chain = leaf.pem();
     let acceptor = Acceptor::new(&lookup(&[("ssl.keystore.key", &key), ("ssl.keystore.certificate.chain", &chain)]));
     let acceptor = acceptor.unwrap();
     for trusted in [root.pem(), leaf.pem()] {

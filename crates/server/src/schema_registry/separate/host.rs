@@ -137,7 +137,8 @@ impl ClientHost {
     }
 
     fn creation(&self, validate_only: bool) -> CreateTopicsRequest {
-        let (name, replication_factor) = (SCHEMAS_TOPIC.into(), self.replication_factor);
+        let name = SCHEMAS_TOPIC.into();
+        let replication_factor = self.replication_factor;
         let topics = vec![make!(CreatableTopic { name, num_partitions: 1, replication_factor })];
         make!(CreateTopicsRequest { topics, timeout_ms: CONTROLLER_TIMEOUT_MS, validate_only })
     }

@@ -50,7 +50,8 @@ pub fn additions(config: &BrokerConfig, variables: &Variables<'_>) -> anyhow::Re
     if !has_users && listeners.iter().all(|(listener, _)| config.listener_setting(listener, MECHANISMS).is_some()) {
         return Ok(additions);
     }
-    let (mut scram_users, file) = (BTreeMap::new(), JaasFile::of_server());
+    let mut scram_users = BTreeMap::new();
+    let file = JaasFile::of_server();
     for (listener, role) in listeners {
         let prefix = format!("listener.name.{}", listener.to_lowercase());
         let sections = [format!("{}.KafkaServer", listener.to_lowercase()), "KafkaServer".to_owned()];
@@ -60,7 +61,8 @@ pub fn additions(config: &BrokerConfig, variables: &Variables<'_>) -> anyhow::Re
         if config.listener_setting(&listener, MECHANISMS) != Some(mechanisms) {
             set_default(&mut additions.properties, &format!("{prefix}.{MECHANISMS}"), mechanisms);
         }
-        let (login, accepted) = (users.login(role), users.accepted(role));
+        let login = users.login(role);
+        let accepted = users.accepted(role);
         for mechanism in mechanisms.split(',').map(|mechanism| mechanism.trim().to_ascii_uppercase()) {
             let is_scram = ["SCRAM-SHA-256", "SCRAM-SHA-512"].contains(&mechanism.as_str());
             // A node accepts its own SCRAM login on a controller listener. Stored, it would open the other listeners.

@@ -68,7 +68,8 @@ impl Cleanup {
         end_offset: Offset,
         now: Duration,
     ) -> Option<(&'static str, String)> {
-        let (committed, found) = (self.tables.get(&id)?, read_table(log, end_offset)?);
+        let committed = self.tables.get(&id)?;
+        let found = read_table(log, end_offset)?;
         committed.iter().find_map(|(key, last)| {
             let found = found.get(key);
             // The timestamp and the delete horizon may come from two different skewed clocks.

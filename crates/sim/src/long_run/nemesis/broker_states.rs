@@ -26,7 +26,8 @@ impl BrokerStates {
         if world.now < self.next_request {
             return;
         }
-        let (wanted, actual) = (BTreeMap::from_iter(wanted), &world.invariants.newest().balancer.brokers);
+        let wanted = BTreeMap::from_iter(wanted);
+        let actual = &world.invariants.newest().balancer.brokers;
         for broker in world.all().into_iter().filter(|id| wanted.get(id) != actual.get(&BrokerId(*id))) {
             let brokers = vec![broker];
             (world.request)(AdminOp::Balancer(match wanted.get(&broker) {

@@ -27,7 +27,8 @@ impl Decommission {
     /// Stops and unregisters the broker once it is drained and `may_stop` is true.
     pub fn tick(&mut self, world: &mut World<'_>, may_stop: bool) {
         let broker = self.broker;
-        let (image, id) = (world.invariants.newest(), BrokerId(broker));
+        let image = world.invariants.newest();
+        let id = BrokerId(broker);
         let is_drained = image.balancer.brokers.get(&id) == Some(&DRAINING) && image.replica_count(id) == 0;
         if !self.is_stopped && is_drained && may_stop && world.cluster.is_up(broker) {
             self.is_stopped = true;

@@ -60,7 +60,8 @@ impl BalancerPlan {
     }
 
     fn actions(&self, draw: &mut Draw, plan: &Plan) -> Vec<Action> {
-        let (broker, target) = (draw.broker(plan.brokers), draw.choose(&[Target::Named, Target::Controller]));
+        let broker = draw.broker(plan.brokers);
+        let target = draw.choose(&[Target::Named, Target::Controller]);
         let outage = self.dead_broker_timeout + draw.millis(3_000, 20_000);
         let fault = |fault, duration| Action::Fault(fault, target.clone(), duration);
         let request = |request| Action::Admin(AdminOp::Balancer(request));
@@ -71,7 +72,8 @@ impl BalancerPlan {
             (3, _) => vec![fault(Fault::Drain(broker), draw.millis(500, 20_000))],
             (4, _) => vec![fault(Fault::Maintenance(broker), draw.millis(500, 20_000))],
             (5, _) => {
-                let (free_bytes, duration) = (draw.choose(&[20_000, 100_000, 300_000]), draw.millis(20_000, 80_000));
+                let free_bytes = draw.choose(&[20_000, 100_000, 300_000]);
+                let duration = draw.millis(20_000, 80_000);
                 let limit = |disk| fault(Fault::FullDisk(broker, disk, free_bytes), duration);
                 log_dir_disks(plan.data_disks).map(limit).collect()
             }

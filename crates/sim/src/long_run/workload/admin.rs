@@ -102,7 +102,8 @@ async fn perform(context: &Context, op: &AdminOp) -> Result<(), AdminError> {
         AdminOp::DescribeQuorum => {
             let response = admin.describe_quorum().await?;
             let plan = &context.plan;
-            let (voters, nodes) = (usize::from(plan.voters + plan.controllers), usize::from(plan.nodes()));
+            let voters = usize::from(plan.voters + plan.controllers);
+            let nodes = usize::from(plan.nodes());
             let mut quorums = response.topics.iter().flat_map(|topic| &topic.partitions);
             match quorums
                 .any(|quorum| (quorum.current_voters.len(), quorum.observers.len()) == (voters, nodes - voters))

@@ -23,7 +23,9 @@ const EPOCHS: i16 = 8;
 const BATCHES: i32 = 4;
 
 pub async fn run(context: Context) {
-    let (client, random, key) = (context.client("fencer"), context.random(7, 0), (context.topic_name(0), 0));
+    let client = context.client("fencer");
+    let random = context.random(7, 0);
+    let key = (context.topic_name(0), 0);
     let mut fencer = Fencer { context, client, random, key };
     let mut ids = BTreeSet::new();
     while fencer.pause().await.is_some() {

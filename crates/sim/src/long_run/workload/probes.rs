@@ -106,7 +106,8 @@ async fn fetch(context: &Context, partition: i32) -> anyhow::Result<()> {
 }
 
 async fn commit_offset(context: &Context) -> anyhow::Result<()> {
-    let (key, offset) = ((context.topic_name(0), 0), now().as_millis() as i64);
+    let key = (context.topic_name(0), 0);
+    let offset = now().as_millis() as i64;
     let mut admin = Admin::new(&context.bootstrap, context.options("probe"), TIMEOUT);
     admin.reach(|_| ()).await?;
     // A new group each time, to reach every coordinator.

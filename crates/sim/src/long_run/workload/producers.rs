@@ -66,7 +66,8 @@ pub async fn run(context: Context, index: usize) {
         };
         pending.fetch_add(1, Ordering::Relaxed);
         let report = {
-            let (context, pending) = (context.clone(), Arc::clone(&pending));
+            let context = context.clone();
+            let pending = Arc::clone(&pending);
             move |result: Result<vltava_client::RecordMetadata, ProduceError>| {
                 pending.fetch_sub(1, Ordering::Relaxed);
                 let outcome = match result {

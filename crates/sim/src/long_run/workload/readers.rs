@@ -10,7 +10,8 @@ use crate::long_run::plan::TopicKind;
 
 pub async fn run(context: Context, index: usize) {
     let topic = context.plan.readers[index].topic;
-    let (name, kind) = (context.topic_name(topic), context.plan.topics[topic].kind);
+    let name = context.topic_name(topic);
+    let kind = context.plan.topics[topic].kind;
     let mut settings = context.settings(&format!("reader-{index}"));
     // The log start offset of these topics never advances, so an offset out of range is a violation.
     let reset = if matches!(kind, TopicKind::Kept | TopicKind::Compacted) { "none" } else { "earliest" };

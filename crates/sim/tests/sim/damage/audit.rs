@@ -82,8 +82,8 @@ pub fn has_continued(cluster: &Cluster, topic: &str) -> bool {
     let brokers = BROKERS.into_iter().filter_map(|broker| cluster.view(broker)?.broker().cloned());
     let replicas = brokers.flat_map(|broker| broker.replicas.partitions());
     replicas.filter(|replica| replica.name().to_string() == format!("{topic}-0")).any(|replica| {
-        let (log, high_watermark) =
-            (read_replica(&replica).unwrap_or_default(), replica.inspect().offsets.high_watermark);
+        let log = read_replica(&replica).unwrap_or_default();
+        let high_watermark = replica.inspect().offsets.high_watermark;
         log.iter().any(|record| record.offset < high_watermark && log[0].timestamp.0 + 60_000 < record.timestamp.0)
     })
 }
@@ -160,8 +160,10 @@ fn is_compacted(name: &str) -> bool {
 
 fn read_replica(partition: &Partition) -> Result<Vec<Record>, StorageError> {
     let inspection = partition.inspect();
-    let (log, end_offset) = (inspection.log.ok_or(StorageError::Truncated)?, inspection.offsets.log_end_offset);
-    let (mut offset, mut found) = (log.log_start_offset(), vec![]);
+    let log = inspection.log.ok_or(StorageError::Truncated)?;
+    let end_offset = inspection.offsets.log_end_offset;
+    let mut offset = log.log_start_offset();
+    let mut found = vec![];
     while offset < end_offset {
         let bytes = log.read(offset, ReadLimits { max_bytes: 1 << 20, end_offset, at_least_one_batch: true })?;
         offset = end_offset;
@@ -175,7 +177,8 @@ fn read_replica(partition: &Partition) -> Result<Vec<Record>, StorageError> {
 
 async fn read_logs() -> BTreeMap<(&'static str, i32), Vec<Record>> {
     let read = async |topic: &'static str, index: i32| {
-        let (mut client, mut log) = (client(), vec![]);
+        let mut client = client();
+        let mut log = vec![];
         let end = retry(async || client.list_offset(topic, index, LATEST).await).await;
         let mut offset = retry(async || client.list_offset(topic, index, vltava_client::admin::EARLIEST).await).await;
         while offset < end {
@@ -200,7 +203,8 @@ async fn read_committed() -> Vec<Bytes> {
     let mut settings = settings();
     settings.set("isolation.level", "read_committed");
     settings.set("auto.offset.reset", "earliest");
-    let (mut consumer, mut values) = (Consumer::from_settings(&mut settings).unwrap(), vec![]);
+    let mut consumer = Consumer::from_settings(&mut settings).unwrap();
+    let mut values = vec![];
     consumer.assign([(partition.clone(), Start::Offset(Offset(0)))]);
     while consumer.positions().get(&partition) < Some(&end) {
         match consumer.poll(SECOND / 10).await {
@@ -212,7 +216,8 @@ async fn read_committed() -> Vec<Bytes> {
 }
 
 async fn read_offsets(world: &World) -> Vec<Option<i64>> {
-    let (mut admin, mut offsets) = (admin().await, vec![]);
+    let mut admin = admin().await;
+    let mut offsets = vec![];
     while (offsets.len() as i64) < world.groups.get() {
         if let Ok(found) = admin.committed_offsets(&format!("{GROUP}-{}", offsets.len())).await {
             offsets.push(found.values().next().map(|committed| committed.offset));

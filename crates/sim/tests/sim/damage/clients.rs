@@ -108,7 +108,8 @@ pub async fn write(world: &Rc<World>) {
 
 /// An idempotent producer that sends each record until it is acknowledged. Every other record has the same key.
 async fn produce(world: Rc<World>, topic: Topic, index: i32) {
-    let (mut client, partition) = (client(), (topic.name, index));
+    let mut client = client();
+    let partition = (topic.name, index);
     let mut deleter = if world.is_emptying.get() && !topic.is_compacted { Some(admin().await) } else { None };
     'producer: loop {
         let (id, epoch) = retry(async || client.init_producer_id().await).await;
@@ -136,7 +137,8 @@ async fn produce(world: Rc<World>, topic: Topic, index: i32) {
                 world.emptied.borrow_mut().insert(partition, offset);
                 world.deleted.borrow_mut().insert(value);
                 admin.restart_time_limit();
-                let (name, end) = (format!("{}-{index}", topic.name), offset.plus(1));
+                let name = format!("{}-{index}", topic.name);
+                let end = offset.plus(1);
                 let outcomes = admin.delete_records(&[((topic.name.to_owned(), index), end.value())].into()).await;
                 let mut half_deleted = world.half_deleted.borrow_mut();
                 let offsets = half_deleted.entry(name).or_insert(Offset(0)..end);
@@ -160,7 +162,8 @@ async fn transact(world: &World) -> Result<(), TransactionError> {
     let config = ProducerConfig::from_settings(&mut settings()).unwrap();
     let mut producer = TransactionalProducer::init(config, TransactionConfig::new("writer")).await?;
     for commits in [false, true].into_iter().cycle() {
-        let (values, mut is_last) = (BTreeSet::from([unique_value(), unique_value()]), false);
+        let values = BTreeSet::from([unique_value(), unique_value()]);
+        let mut is_last = false;
         for value in values.iter().cloned().map(Some) {
             producer
                 .send(ProducerRecord { topic: TRANSACTIONS.to_owned(), value, ..ProducerRecord::default() })

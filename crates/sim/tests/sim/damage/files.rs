@@ -97,7 +97,8 @@ pub struct Files(BTreeMap<PathBuf, Option<Vec<u8>>>);
 
 impl Files {
     pub fn read(root: &Path) -> Self {
-        let (mut files, mut pending) = (BTreeMap::new(), vec![root.to_owned()]);
+        let mut files = BTreeMap::new();
+        let mut pending = vec![root.to_owned()];
         while let Some(path) = pending.pop() {
             let content = fs::metadata(&path).unwrap().is_file().then(|| fs::read(&path).unwrap());
             if content.is_none() {
@@ -205,7 +206,8 @@ fn flip(path: &Path, mut bytes: Vec<u8>) -> Vec<u8> {
     }
     let end = bytes.iter().rposition(|byte| *byte != 0).map_or(bytes.len(), |last| last + 1);
     loop {
-        let (position, bit) = (random::u64() % end as u64, random::u64() as u8 % 8);
+        let position = random::u64() % end as u64;
+        let bit = random::u64() as u8 % 8;
         if path.extension().is_none_or(|extension| extension != "log") || is_detectable(path, &bytes, position, bit) {
             bytes[position as usize] ^= 1 << bit;
             return bytes;

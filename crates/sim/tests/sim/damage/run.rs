@@ -48,11 +48,13 @@ struct Run {
 
 /// Panics with a message of the form `symptom: detail` if the case fails.
 pub fn run(case: Case) -> Outcome {
-    let (cluster, victim) = (cluster(case), BROKERS[case.seed() as usize % 3]);
+    let cluster = cluster(case);
+    let victim = BROKERS[case.seed() as usize % 3];
     let mut run = Run { case, cluster, victim, world: Rc::default(), outcome: Outcome::Healed, continued: [].into() };
     run.world.is_emptying.set(case.is_emptied);
     let served = Rc::new(Cell::new(None));
-    let (world, result) = (Rc::clone(&run.world), Rc::clone(&served));
+    let world = Rc::clone(&run.world);
+    let result = Rc::clone(&served);
     run.cluster.client("clients", async move {
         Box::pin(clients::write(&world)).await;
         result.set(Some(Box::pin(Served::read(&world)).await));

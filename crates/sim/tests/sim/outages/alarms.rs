@@ -111,7 +111,8 @@ impl Writer {
     async fn start(topic: &'static str, min_insync_replicas: &str) -> turmoil::Result<Self> {
         let configs = [("min.insync.replicas", min_insync_replicas)];
         Client::new(BOOTSTRAP, Options::default()).create_topic(topic, 1, 3, &configs).await?;
-        let (history, is_stopping) = (Arc::default(), Rc::new(Cell::new(false)));
+        let history = Arc::default();
+        let is_stopping = Rc::new(Cell::new(false));
         let mut producer = Producer::open(BOOTSTRAP, topic, Arc::clone(&history)).await?;
         let must_stop = Rc::clone(&is_stopping);
         let task = spawn_local(async move {

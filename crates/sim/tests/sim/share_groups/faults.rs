@@ -7,7 +7,8 @@ use crate::nemesis::{BROKERS, Nemesis, cut_link};
 use crate::share_groups::World;
 
 pub fn run(mut cluster: Cluster, world: &World, random: Generator) -> turmoil::Result {
-    let (mut nemesis, mut down) = (Nemesis::new(random), None);
+    let mut nemesis = Nemesis::new(random);
+    let mut down = None;
     while !cluster.step()? {
         observe_leaders(&cluster, world);
         if down != world.down.get() {

@@ -59,12 +59,14 @@ async fn poll_and_commit(consumer: &mut ShareConsumer, world: &World, topics: &T
     // A response may take until its timeout, and then wait for a poll until its locks expire.
     let requested = now().saturating_sub(REQUEST_TIMEOUT + Duration::from_millis(FETCH_WAIT_MS as u64) + LOCK);
     let deliveries = Vec::from_iter(records.iter().map(|record| {
-        let (position, value) = ((topics[&*record.topic], record.offset), text(&record.value));
+        let position = (topics[&*record.topic], record.offset);
+        let value = text(&record.value);
         Delivery { position, value, count: record.delivery_count, member: 0, broker: None, requested, received: now() }
     }));
     deliveries.iter().for_each(|delivery| world.model.borrow_mut().on_delivery(delivery));
     work(random).await;
-    let (kinds, sent) = (Vec::from_iter(deliveries.iter().map(|delivery| decide(delivery, random))), now());
+    let kinds = Vec::from_iter(deliveries.iter().map(|delivery| decide(delivery, random)));
+    let sent = now();
     records.iter().zip(&kinds).for_each(|(record, kind)| consumer.acknowledge(record, *kind));
     let failures = consumer.commit().await.err().map(|error| error.failures).unwrap_or_default();
     for ((record, delivery), kind) in records.iter().zip(&deliveries).zip(kinds) {
@@ -95,7 +97,8 @@ async fn fetch_and_acknowledge(session: &mut Session, world: &World, random: &mu
         if random.below(30) == 0 {
             return None;
         }
-        let (renews, sent) = (random.below(6) == 0, now());
+        let renews = random.below(6) == 0;
+        let sent = now();
         let kinds = Vec::from_iter(deliveries.iter().map(|it| (it, if renews { Renew } else { decide(it, random) })));
         let outcome = session.acknowledge(&kinds).await.map_or(Outcome::Unknown, outcome);
         for (delivery, kind) in kinds {
@@ -129,7 +132,9 @@ impl Session {
             share_acquire_mode: random.below(2) as i8,
             topics: vec![make!(FetchTopic { topic_id: self.partition.topic_id.to_wire(), partitions })],
         });
-        let (requested, member, broker) = (now(), self.member, Some(self.broker));
+        let requested = now();
+        let member = self.member;
+        let broker = Some(self.broker);
         let response = timeout(REQUEST_TIMEOUT, self.connection.call(VERSION, &request)).await.ok()?.ok()?;
         let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next().unwrap_or_default();
         if (response.error_code, data.error_code) != (0, 0) {
@@ -145,7 +150,8 @@ impl Session {
                         .acquired_records
                         .iter()
                         .find(|it| (it.first_offset..=it.last_offset).contains(&record.offset.0))?;
-                    let (position, value) = ((self.partition, record.offset), text(&record.value));
+                    let position = (self.partition, record.offset);
+                    let value = text(&record.value);
                     Some(Delivery {
                         position,
                         value,

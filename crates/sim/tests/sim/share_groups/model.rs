@@ -115,13 +115,15 @@ impl Model {
         locked_until: Duration,
         outcome: Outcome,
     ) {
-        let (is_locked, is_held) =
-            (self.is_locked_against(delivery, sent), now() < locked_until && self.has_same_leader(delivery));
-        let (history, is_confirmed) = (self.history(delivery), outcome == Outcome::Confirmed);
+        let is_locked = self.is_locked_against(delivery, sent);
+        let is_held = now() < locked_until && self.has_same_leader(delivery);
+        let history = self.history(delivery);
+        let is_confirmed = outcome == Outcome::Confirmed;
         let require = |holds: bool, violation: &str| assert!(holds, "a record {violation}: {delivery:?}\n{history:?}");
         require(!(is_confirmed && is_locked), "is acknowledged while another member holds it");
         require(!(outcome == Outcome::Refused && is_held), "was taken from its member");
-        let (confirmed, is_applied) = (is_confirmed.then(now), is_confirmed && is_held);
+        let confirmed = is_confirmed.then(now);
+        let is_applied = is_confirmed && is_held;
         if kind == Renew && is_applied {
             history.lock = Some(Lock { delivery: delivery.clone(), until: sent + LOCK });
         } else if kind != Renew && outcome != Outcome::Refused {

@@ -29,7 +29,9 @@ const TOPICS: [(&str, (&str, &str)); 3] = [
 
 pub async fn work_under_faults(mut random: Generator, world: Rc<World>) -> turmoil::Result {
     configure_group(&mut random).await?;
-    let (mut topics, mut members, mut fork) = (Topics::new(), JoinSet::new(), || Generator::new(random.u64()));
+    let mut topics = Topics::new();
+    let mut members = JoinSet::new();
+    let mut fork = || Generator::new(random.u64());
     for (topic, config) in TOPICS {
         topics.insert(topic, create(topic, 3, &[config, ("segment.ms", "2000")]).await?.0);
         reset(topic).await?;
@@ -47,7 +49,8 @@ pub async fn work_under_faults(mut random: Generator, world: Rc<World>) -> turmo
         write(&world, &topics, "second", fork()),
         pace(&world, fork())
     );
-    let (committed, details) = ([first, second].concat(), wait_until_finished().await);
+    let committed = [first, second].concat();
+    let details = wait_until_finished().await;
     // The model learns of an acknowledgement from its response or its timeout.
     sleep(3 * REQUEST_TIMEOUT).await;
     assert!(members.try_join_next().is_none(), "a member has failed");
@@ -115,7 +118,8 @@ pub async fn block_a_dead_letter(mut random: Generator, world: Rc<World>) -> tur
 pub async fn replace_a_running_leader(mut random: Generator, world: Rc<World>) -> turmoil::Result {
     configure_group(&mut random).await?;
     reset(DEAD_LETTERS).await?;
-    let (preferred, mut topic) = (leader_of(OFFSETS).await?, "t".to_owned());
+    let preferred = leader_of(OFFSETS).await?;
+    let mut topic = "t".to_owned();
     let id = loop {
         match create(&topic, 3, &[]).await? {
             (id, replicas) if replicas[0] == preferred => break id,
@@ -206,9 +210,12 @@ async fn audit(
     committed: &[ProducerRecord],
     details: &ShareDetails,
 ) -> turmoil::Result {
-    let (log, mut letters) = (read(topic).await?, read(DEAD_LETTERS).await?);
+    let log = read(topic).await?;
+    let mut letters = read(DEAD_LETTERS).await?;
     letters.retain(|letter| header(letter, dead_letter::TOPIC) == topic);
-    let (model, mut dead, mut finished) = (world.model.borrow(), BTreeSet::new(), BTreeSet::new());
+    let model = world.model.borrow();
+    let mut dead = BTreeSet::new();
+    let mut finished = BTreeSet::new();
     for letter in &letters {
         let offset = Offset(header(letter, dead_letter::OFFSET).parse()?);
         check_dead_letter(letter, model.records.get(&(id, offset)).unwrap_or(&History::default()));
@@ -237,7 +244,9 @@ async fn audit(
     assert!(is_explained, "a record is lost: {details:?} {removed:?}");
     assert_eq!((details.dead_lettered, details.discarded), (dead.len() as i64, 0), "the totals of {topic}");
     assert!(deliveries > 0 || topic == "expiring", "the workload delivered nothing");
-    let (committed, dead, removed) = (committed.len(), dead.len(), removed.len());
+    let committed = committed.len();
+    let dead = dead.len();
+    let removed = removed.len();
     println!("{topic}: {committed} committed, {deliveries} deliveries, {dead} dead, {removed} removed unfinished");
     Ok(())
 }
@@ -272,7 +281,8 @@ async fn take_one(broker: i32, id: TopicPartition, random: &mut Generator) -> (S
 /// Returns the values that a new session gets within ten seconds.
 async fn accept_all(broker: i32, id: TopicPartition, random: &mut Generator) -> (Session, Vec<String>) {
     let mut session = Session::open(broker, id, random).await.expect("the broker is running");
-    let (end, mut values) = (now() + 10 * SECOND, Vec::new());
+    let end = now() + 10 * SECOND;
+    let mut values = Vec::new();
     while now() < end {
         let deliveries = session.fetch(random).await.expect("the broker leads");
         if !deliveries.is_empty() {

@@ -79,8 +79,8 @@ fn draw_records(topics: &Topics, are_aborted: bool, random: &mut Generator) -> V
                 0 => "poison",
                 _ => "job",
             };
-            let (key, value) =
-                (Some(random.below(30).to_string().into()), Some(format!("{kind} {}", random.u64()).into()));
+            let key = Some(random.below(30).to_string().into());
+            let value = Some(format!("{kind} {}", random.u64()).into());
             records.push(ProducerRecord { topic: (*topic).to_owned(), key, value, ..ProducerRecord::default() });
         }
     }
@@ -93,7 +93,8 @@ pub async fn read(topic: &str) -> turmoil::Result<Vec<ConsumerRecord>> {
         ("isolation.level", "read_committed"),
         ("auto.offset.reset", "earliest"),
     ]))?;
-    let (starts, ends) = (consumer.offsets(topic, EARLIEST).await?, consumer.offsets(topic, LATEST).await?);
+    let starts = consumer.offsets(topic, EARLIEST).await?;
+    let ends = consumer.offsets(topic, LATEST).await?;
     consumer.assign(starts.into_iter().map(|(partition, offset)| (partition, Start::Offset(offset))));
     let mut records = Vec::new();
     while ends.iter().any(|(partition, end)| consumer.positions().get(partition) < Some(end)) {

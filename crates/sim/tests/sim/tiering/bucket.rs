@@ -179,7 +179,8 @@ impl Store for Connection {
     fn list<'a>(&'a self, directory: &'a str) -> Response<'a, Listing> {
         Box::pin(self.request(move |state, _| {
             let prefix = if directory.is_empty() { String::new() } else { format!("{directory}/") };
-            let (mut objects, mut directories) = (vec![], BTreeSet::new());
+            let mut objects = vec![];
+            let mut directories = BTreeSet::new();
             for name in state.objects.keys().filter_map(|key| key.strip_prefix(&prefix)) {
                 match name.split_once('/') {
                     Some((directory, _)) => _ = directories.insert(directory),
@@ -200,7 +201,8 @@ fn failure() -> StoreError {
 }
 
 fn corrupt(bytes: &[u8]) -> Bytes {
-    let (position, mut bytes) = (below(bytes.len().max(1) as u64) as usize, bytes.to_vec());
+    let position = below(bytes.len().max(1) as u64) as usize;
+    let mut bytes = bytes.to_vec();
     match bytes.get_mut(position) {
         Some(byte) if below(4) > 0 => *byte ^= 1 << below(8),
         _ => bytes.truncate(position),

@@ -42,7 +42,8 @@ impl<'a> Writer<'a> {
     }
 
     async fn send(&mut self, batch: &Bytes) {
-        let (world, topic) = (self.world, self.topic);
+        let world = self.world;
+        let topic = self.topic;
         let uploaded_end = world.ledger(topic).uploaded_end;
         let produced = retry(async || match self.client.produce(topic, 0, batch.clone(), -1, SECOND).await {
             Err(ClientError::Refused(ErrorCode::OutOfOrderSequenceNumber)) if world.ledger(topic).is_unclean => {
@@ -101,7 +102,8 @@ pub async fn read(world: &World, topic: &str) {
 
 pub async fn read_all(world: &World, topic: &str) {
     let mut client = client();
-    let (mut offset, end) = (Offset(0), list_offset(topic, LATEST).await);
+    let mut offset = Offset(0);
+    let end = list_offset(topic, LATEST).await;
     assert!(world.ledger(topic).end_offset() <= end, "{topic}: offset {end} is in neither tier");
     while offset < end {
         offset = retry(async || fetch(world, &mut client, topic, offset).await).await;

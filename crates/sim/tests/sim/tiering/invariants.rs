@@ -43,7 +43,8 @@ impl Invariants {
     }
 
     fn check_segments(&mut self, world: &World, now: Duration) {
-        let (image, bucket) = (world.image(), world.bucket.lock());
+        let image = world.image();
+        let bucket = world.bucket.lock();
         assert!(image.remote.former_stores.len() <= bucket.read_only.len(), "the cluster has left its own directory");
         self.listed_at.retain(|_, at| now + SECOND / 5 < *at + self.grace);
         for key in self.listed_at.keys() {
@@ -60,7 +61,8 @@ impl Invariants {
                 found.unwrap_or_else(|| panic!("{key} is recorded, but corrupt"))
             };
             intact(&keys.manifest);
-            let ((key, object), mut ledger) = (intact(&keys.records), world.ledger(topic));
+            let (key, object) = intact(&keys.records);
+            let mut ledger = world.ledger(topic);
             self.listed_at.insert(key.clone(), now);
             if self.decoded.insert(key.clone()) {
                 world.count("segments", 1);
@@ -99,7 +101,8 @@ pub fn orphans(world: &World) -> Vec<String> {
 
 fn recorded(image: &ClusterImage) -> impl Iterator<Item = (&str, SegmentId, SegmentKeys)> {
     image.remote.logs.iter().flat_map(move |(id, log)| {
-        let (topic, generation) = (image.topic_name(id.topic_id).unwrap(), image.remote.topics[&id.topic_id]);
+        let topic = image.topic_name(id.topic_id).unwrap();
+        let generation = image.remote.topics[&id.topic_id];
         log.segments().map(move |segment| {
             let directory = layout::topic_directory(image.remote.store_id.unwrap(), topic, generation);
             (topic, segment.id, SegmentKeys::new(&format!("{directory}/{}", id.partition), segment.id))
@@ -111,8 +114,8 @@ fn recorded(image: &ClusterImage) -> impl Iterator<Item = (&str, SegmentId, Segm
 fn check_local_logs(cluster: &Cluster, world: &World) {
     let image = world.image();
     for (id, _) in image.partitions().filter(|(id, _)| image.remote.topics.contains_key(&id.topic_id)) {
-        let (topic, log) =
-            (image.topic_name(id.topic_id).unwrap(), image.remote.logs.get(&id).cloned().unwrap_or_default());
+        let topic = image.topic_name(id.topic_id).unwrap();
+        let log = image.remote.logs.get(&id).cloned().unwrap_or_default();
         let mut end = log.start_offset().max(world.ledger(topic).deletable_end);
         for segment in log.segments() {
             assert!(segment.id.base_offset <= end, "{topic}: offset {end} is in neither tier");
@@ -129,7 +132,8 @@ fn check_local_logs(cluster: &Cluster, world: &World) {
 
 /// Disabling tiered storage may delete what was sent to the store until then, and nothing else.
 fn allow_deletion_of_toggled_topics(world: &World) {
-    let (image, bucket) = (world.image(), world.bucket.lock());
+    let image = world.image();
+    let bucket = world.bucket.lock();
     for (topic, ledger) in world.ledgers.borrow_mut().iter_mut().filter(|(_, ledger)| ledger.is_toggled) {
         let current = image.topic_id(topic).and_then(|id| image.remote.topics.get(&id)).copied();
         let has_ended = |name: &str| name.starts_with(topic) && layout::parse_topic_directory(name) != current;

@@ -54,7 +54,8 @@ async fn restore(world: &World) {
             break report;
         }
     };
-    let (mut ledger, end) = (world.ledger("t"), Offset(report.end_offset));
+    let mut ledger = world.ledger("t");
+    let end = Offset(report.end_offset);
     let is_expected = |(start, end): &(i64, i64)| ledger.deletable_end.0.max(*start) >= uploaded_end.0.min(*end);
     let mut lost = report.missing.iter().copied().chain([(0, report.start_offset), (end.0, i64::MAX)]);
     assert!(lost.all(|range| is_expected(&range)), "uploaded records are not restored: {report:?}");

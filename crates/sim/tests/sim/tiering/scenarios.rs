@@ -32,7 +32,8 @@ fn acknowledged_records_are_kept_once() {
 fn only_committed_records_are_shown() {
     alone(|| {
         check(async |world| {
-            let (topic, history) = (transactions::TOPIC, Transactions::default());
+            let topic = transactions::TOPIC;
+            let history = Transactions::default();
             create(world, topic, &[]).await;
             let writers = async { join!(history.write(world, "a"), history.write(world, "b")) };
             join!(random_faults(world), writers, history.read(world), reassign(world, topic));
@@ -169,7 +170,8 @@ fn a_failing_store_delays_no_write_and_no_read_of_the_tail() {
     alone(|| {
         check(async |world| {
             create(world, "t", &[]).await;
-            let (mut writer, mut client) = (Writer::new(world, "t").await, client());
+            let mut writer = Writer::new(world, "t").await;
+            let mut client = client();
             writer.write().await;
             let faults = async {
                 for fault in Fault::ALL {
@@ -182,7 +184,8 @@ fn a_failing_store_delays_no_write_and_no_read_of_the_tail() {
             };
             let tail = async {
                 while !world.is_over.get() {
-                    let (begun, offset) = (Instant::now(), world.ledger("t").end_offset());
+                    let begun = Instant::now();
+                    let offset = world.ledger("t").end_offset();
                     writer.write().await;
                     assert!(offset < fetch(world, &mut client, "t", offset).await.unwrap());
                     assert!(begun.elapsed() < SECOND / 5, "a write and its read took {:?}", begun.elapsed());
@@ -293,7 +296,8 @@ fn heal(world: &World) {
 pub async fn audit(world: &World, topics: &[&str]) {
     for topic in topics {
         eventually("the replicas are in sync and all records are uploaded", async || {
-            let (end, image) = (list_offset(topic, LATEST).await, world.image());
+            let end = list_offset(topic, LATEST).await;
+            let image = world.image();
             let id = TopicPartition { topic_id: image.topic_id(topic).unwrap(), partition: PartitionIndex(0) };
             let uploaded_end = image.remote.logs.get(&id).map_or(Offset(0), |log| log.end_offset());
             image.partitions().all(|(_, partition)| partition.isr.len() == partition.replicas.len())

@@ -75,12 +75,14 @@ impl Transactions {
     }
 
     async fn scan(&self, start: Offset) -> BTreeSet<Bytes> {
-        let (partition, end) = (TopicPartition::new(TOPIC.to_owned(), 0), list_offset(TOPIC, LATEST).await);
+        let partition = TopicPartition::new(TOPIC.to_owned(), 0);
+        let end = list_offset(TOPIC, LATEST).await;
         let mut settings = settings();
         settings.set("isolation.level", "read_committed");
         settings.set("auto.offset.reset", "none");
         settings.set("max.partition.fetch.bytes", (1 + below(1000)).to_string());
-        let (mut consumer, mut found) = (Consumer::from_settings(&mut settings).unwrap(), BTreeSet::new());
+        let mut consumer = Consumer::from_settings(&mut settings).unwrap();
+        let mut found = BTreeSet::new();
         consumer.assign([(partition.clone(), Start::Offset(start))]);
         while consumer.positions().get(&partition) < Some(&end) {
             let records = match consumer.poll(SECOND / 2).await {

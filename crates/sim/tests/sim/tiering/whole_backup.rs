@@ -43,7 +43,8 @@ fn a_backup_point_has_whole_transactions() {
                 ("vltava.remote.storage.deletion.grace.ms", "3600000"),
                 ("log.cleaner.backoff.ms", "500"),
             ];
-            let (lost, history) = (Rc::new(World { properties, ..World::default() }), Rc::new(History::default()));
+            let lost = Rc::new(World { properties, ..World::default() });
+            let history = Rc::new(History::default());
             let written = Rc::clone(&history);
             run(seed, &lost, async move |world| {
                 let untiered = ("remote.storage.enable", "false");
@@ -84,7 +85,9 @@ impl History {
         loop {
             let value = Bytes::from(random::u64().to_string());
             for topic in TOPICS {
-                let (topic, key, value) = (topic.to_owned(), Some(Bytes::from(id)), Some(value.clone()));
+                let topic = topic.to_owned();
+                let key = Some(Bytes::from(id));
+                let value = Some(value.clone());
                 producer.send(ProducerRecord { topic, key, value, ..ProducerRecord::default() }).await?;
             }
             producer.flush().await?;
@@ -109,7 +112,9 @@ impl History {
     }
 
     async fn audit(&self) {
-        let (tiered, plain, table) = (scan("tiered").await, scan("plain").await, scan("table").await);
+        let tiered = scan("tiered").await;
+        let plain = scan("plain").await;
+        let table = scan("table").await;
         let values = |records: &[(Bytes, Bytes)]| BTreeSet::from_iter(records.iter().map(|(_, value)| value.clone()));
         assert_eq!(values(&tiered), values(&plain), "a transaction is restored in part");
         assert_eq!([tiered.len(), plain.len()], [values(&plain).len(); 2], "a record is duplicated");
@@ -144,10 +149,12 @@ async fn restore() -> Option<bool> {
 
 /// The committed keys and values. An open transaction would keep it from reaching the end.
 async fn scan(topic: &str) -> Vec<(Bytes, Bytes)> {
-    let (partition, end) = (TopicPartition::new(topic.to_owned(), 0), list_offset(topic, LATEST).await);
+    let partition = TopicPartition::new(topic.to_owned(), 0);
+    let end = list_offset(topic, LATEST).await;
     let mut settings = settings();
     settings.set("isolation.level", "read_committed");
-    let (mut consumer, mut found) = (Consumer::from_settings(&mut settings).unwrap(), vec![]);
+    let mut consumer = Consumer::from_settings(&mut settings).unwrap();
+    let mut found = vec![];
     consumer.assign([(partition.clone(), Start::Offset(Offset(0)))]);
     while consumer.positions().get(&partition) < Some(&end) {
         match consumer.poll(SECOND / 2).await {

@@ -52,7 +52,9 @@ impl LazyFile {
     fn write_unwritten(&self) -> Result<(), StorageError> {
         let _writing = self.writing.lock();
         let tail = self.tail();
-        let (unwritten, pieces, budget) = (tail.unwritten(), tail.unwritten_pieces(), tail.budget().cloned());
+        let unwritten = tail.unwritten();
+        let pieces = tail.unwritten_pieces();
+        let budget = tail.budget().cloned();
         drop(tail);
         let Some(unwritten) = unwritten.filter(|_| self.existence() != Existence::Cancelled) else { return Ok(()) };
         let file = self.descriptor()?;

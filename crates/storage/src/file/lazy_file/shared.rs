@@ -55,7 +55,8 @@ impl LazyFile {
         let replaced = copy(shared, length, &temporary).and_then(|copy| {
             let mut descriptor = self.descriptor.lock();
             fs::rename(&temporary, &self.path)?;
-            let (copy, was_held) = (Arc::new(copy), descriptor.held.is_some());
+            let copy = Arc::new(copy);
+            let was_held = descriptor.held.is_some();
             descriptor.is_shared = false;
             hold(&mut descriptor, &copy, was_held);
             Ok(copy)
@@ -67,7 +68,8 @@ impl LazyFile {
 
 fn copy(source: &File, length: u64, target: &Path) -> io::Result<File> {
     let copy = fs::OpenOptions::new().read(true).write(true).create(true).truncate(true).open(target)?;
-    let (length, mut buffer) = (length.min(source.metadata()?.len()), Vec::new());
+    let length = length.min(source.metadata()?.len());
+    let mut buffer = Vec::new();
     for position in (0..length).step_by(COPY_BYTES as usize) {
         buffer.resize(COPY_BYTES.min(length - position) as usize, 0);
         source.read_exact_at(&mut buffer, position)?;

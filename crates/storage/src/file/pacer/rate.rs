@@ -154,10 +154,12 @@ impl Rate {
             return;
         }
         let window = std::mem::replace(&mut self.window, Window { began: Some(now), ..Window::default() });
-        let (seconds, decay) = (length.as_secs_f64(), DECAY.powf(length.div_duration_f64(WINDOW)));
+        let seconds = length.as_secs_f64();
+        let decay = DECAY.powf(length.div_duration_f64(WINDOW));
         let used = window.job_bytes.into_iter().max().unwrap_or(0) as f64 / seconds;
         self.appends = (self.appends * decay).max(window.client_bytes as f64 / seconds);
-        let (weight, mut is_disturbed) = (if used > 0.0 { BUSY_WEIGHT } else { QUIET_WEIGHT }, false);
+        let weight = if used > 0.0 { BUSY_WEIGHT } else { QUIET_WEIGHT };
+        let mut is_disturbed = false;
         for (usual, slowest) in self.usual.iter_mut().zip(window.slowest).filter(|(_, slowest)| !slowest.is_zero()) {
             let usual = usual.get_or_insert(slowest.as_secs_f64());
             let ratio = slowest.as_secs_f64() / *usual;

@@ -14,7 +14,8 @@ fn budget() -> Arc<Budget> {
 
 /// A leader's tail with one unwritten record for each size. Each is filled with its offset.
 fn tail_of(sizes: &[usize], budget: &Arc<Budget>) -> Tail {
-    let (mut tail, mut position) = (Tail::default(), 0);
+    let mut tail = Tail::default();
+    let mut position = 0;
     for (offset, size) in (0..).zip(sizes) {
         let chunk =
             Chunk { position, offsets: Offset(offset)..Offset(offset + 1), bytes: vec![offset as u8; *size].into() };
@@ -85,11 +86,13 @@ proptest! {
         steps in prop::collection::vec((0..6, 0..64_usize, 0..64_usize), 1..40),
     ) {
         const WIDTH: usize = 3;
-        let (directory, budget) = (tempfile::tempdir().unwrap(), budget());
+        let directory = tempfile::tempdir().unwrap();
+        let budget = budget();
         let (file, _) = LazyFile::create_or_open(directory.path().join("file")).unwrap();
         let mut model: Vec<u8> = vec![];
         for (number, (operation, start, length)) in (0..).step_by(WIDTH).zip(steps) {
-            let (position, bytes) = (model.len() as u64, vec![number, number + 1, number + 2]);
+            let position = model.len() as u64;
+            let bytes = vec![number, number + 1, number + 2];
             match operation {
                 0 => file.write_tail().unwrap(),
                 1 => {
@@ -103,7 +106,8 @@ proptest! {
                 }
             }
             model.extend(bytes.iter().filter(|_| operation > 1));
-            let (start, mut buffer) = (start % (model.len() + 1), vec![0; length % (model.len() + 1)]);
+            let start = start % (model.len() + 1);
+            let mut buffer = vec![0; length % (model.len() + 1)];
             let found = file.reader().read_exact_at(&mut buffer, start as u64).ok().map(|()| &buffer[..]);
             prop_assert_eq!(found, model.get(start..start + buffer.len()));
         }

@@ -29,8 +29,9 @@ pub(crate) fn group_segments(segments: &[SegmentSizes], end_offset: Offset, limi
     let mut start = 0;
     while start < segments.len() {
         let first = segments[start];
-        let (mut bytes, mut offset_index_bytes, mut time_index_bytes) =
-            (first.bytes, first.offset_index_bytes, first.time_index_bytes);
+        let mut bytes = first.bytes;
+        let mut offset_index_bytes = first.offset_index_bytes;
+        let mut time_index_bytes = first.time_index_bytes;
         let mut end = start + 1;
         while let Some(next) = segments.get(end) {
             bytes += next.bytes;

@@ -260,7 +260,8 @@ impl CleaningPass {
             Phase::Done => {
                 let PassLog { tombstones_mapped_below, truncations, truncations_seen, .. } = &self.log;
                 tombstones_mapped_below.store(self.mapped_end.value(), Ordering::Release);
-                let (truncations, truncations_seen) = (Arc::clone(truncations), *truncations_seen);
+                let truncations = Arc::clone(truncations);
+                let truncations_seen = *truncations_seen;
                 let offset = self.mapped_end.max(self.range.first_dirty_offset);
                 let cleaned = CleanedUpTo { offset, truncations, truncations_seen };
                 Ok(Some(CleaningStep::Done(cleaned)))
@@ -434,7 +435,8 @@ impl CleaningPass {
         }
         output.flush()?;
         self.has_replaced = true;
-        let (drops_marker, truncations_seen) = (output.changes.drops_marker, self.log.truncations_seen);
+        let drops_marker = output.changes.drops_marker;
+        let truncations_seen = self.log.truncations_seen;
         Ok(Some(CleaningStep::Replace(CleanedSegment { sources, aborted, drops_marker, truncations_seen })))
     }
 }

@@ -128,7 +128,8 @@ mod tests {
             let words: Vec<_> = text.split_whitespace().map(str::to_owned).enumerate().collect();
             words.into_iter().filter(|(_, word)| word != "-")
         };
-        let (mut producers, mut aborted) = (ProducerStates::default(), Vec::new());
+        let mut producers = ProducerStates::default();
+        let mut aborted = Vec::new();
         for (offset, word) in words(whole) {
             let (header, _, batch) = header(&word, offset as i64);
             aborted.extend(replay_producer(&mut producers, &header, &batch));

@@ -30,7 +30,8 @@ impl Recovery<'_> {
         while let Some(offset) = probes.pop() {
             let Some(segment) = segments.iter().rfind(|segment| segment.base_offset <= offset) else { continue };
             let Some(batch) = none_if_corrupt(segment.find(offset, segment.size()))? else { continue };
-            let (base_offset, end_offset) = (batch.header.base_offset, batch.header.next_offset());
+            let base_offset = batch.header.base_offset;
+            let end_offset = batch.header.next_offset();
             // The first epoch begins at the log start offset, which may be anywhere.
             let is_split = base_offset < offset && starts.binary_search(&offset).is_ok_and(|index| index > 0);
             if !(is_split || self.is_contradicted(&batch)) || !is_intact(segment, &batch)? {
@@ -71,7 +72,8 @@ impl Recovery<'_> {
 
     /// The file may lack the epochs that began at or after the recovery point.
     fn is_contradicted(&self, ScannedBatch { header, .. }: &ScannedBatch) -> bool {
-        let (offset, epoch) = (header.base_offset, header.partition_leader_epoch);
+        let offset = header.base_offset;
+        let epoch = header.partition_leader_epoch;
         let is_newer =
             self.checkpointed_epochs.latest().is_some_and(|it| it.epoch < epoch && it.start_offset <= offset);
         self.log_start_offset < header.next_offset()

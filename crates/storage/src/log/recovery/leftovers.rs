@@ -19,7 +19,9 @@ impl Recovery<'_> {
     /// Removes the segments whose offsets an earlier segment covers, and returns the others. A copy that is updated
     /// without deletions, as by a second pass of `rsync`, keeps the sources of a compacted segment beside it.
     pub(super) fn remove_superseded(&mut self, segments: Vec<Segment>) -> Result<Vec<Segment>, StorageError> {
-        let (mut kept, mut superseded, mut rest) = (Vec::new(), Vec::new(), VecDeque::from(segments));
+        let mut kept = Vec::new();
+        let mut superseded = Vec::new();
+        let mut rest = VecDeque::from(segments);
         while let Some(segment) = rest.pop_front() {
             let count = none_if_corrupt(self.count_covered(&segment, &rest))?.unwrap_or(0);
             superseded.extend(rest.drain(..count));
@@ -88,7 +90,9 @@ fn first_intact_batch(segment: &Segment, start: u64) -> Result<Option<u64>, Stor
     let is_plausible = |header: BatchHeader| {
         (0..=i64::from(i32::MAX)).contains(&header.base_offset.value().saturating_sub(segment.base_offset.value()))
     };
-    let (mut reader, mut buffer, mut false_headers) = (segment.file().reader(), Vec::new(), 0);
+    let mut reader = segment.file().reader();
+    let mut buffer = Vec::new();
+    let mut false_headers = 0;
     for from in (start..segment.size()).step_by(Scan::LONG) {
         buffer.resize((segment.size() - from).min((Scan::LONG + HEADER_SIZE - 1) as u64) as usize, 0);
         reader.read_exact_at(&mut buffer, from)?;

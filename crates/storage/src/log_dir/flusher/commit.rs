@@ -38,7 +38,8 @@ pub(super) async fn run(shared: Arc<Shared>) {
     let mut group = Group::default();
     while !shared.has_failed() {
         shared.needs_committer.notified().await;
-        let (shared, mut began) = (Arc::clone(&shared), Instant::now());
+        let shared = Arc::clone(&shared);
+        let mut began = Instant::now();
         group = thread::run(async move {
             loop {
                 if gather(&shared).await {
@@ -80,7 +81,8 @@ pub(super) async fn run_early(shared: Arc<Shared>) {
     let mut group = Group::default();
     loop {
         shared.is_early_commit_due.notified().await;
-        let (shared, began) = (Arc::clone(&shared), Instant::now());
+        let shared = Arc::clone(&shared);
+        let began = Instant::now();
         group = task::blocking(move || {
             group.take_dirty(&mut shared.commits.lock());
             group.prepare(&shared, true);

@@ -92,7 +92,8 @@ mod tests {
 
     #[test]
     fn a_commit_waits_for_the_last_request_of_a_full_window_and_no_longer() {
-        let (mut gathering, now) = (Gathering::default(), Instant::now());
+        let mut gathering = Gathering::default();
+        let now = Instant::now();
         assert_eq!(waits(&mut gathering, 100, 3, &[100, 200, 300]), 100 - MIN_SCORE);
         assert_eq!(gathering.take_requests(), 300);
         gathering.on_committed(3, LATENCY, now);

@@ -51,7 +51,8 @@ impl Schedule {
             return Some(Kind::Main);
         };
         let is_free = main.has_room_beside && self.early_began.is_none();
-        let (latency, now) = (self.latency.filter(|latency| is_free && *latency >= MIN_SLOW_COMMIT)?, now());
+        let latency = self.latency.filter(|latency| is_free && *latency >= MIN_SLOW_COMMIT)?;
+        let now = now();
         // Under steady load, two commits shorten the wait most if they are half a commit apart.
         let is_due = main.groups == 1 || main.began + latency / 2 <= now;
         self.early_began = is_due.then_some(now);

@@ -117,10 +117,13 @@ impl KafkaDirectory {
             }
             path => OffsetCheckpoint::open(path),
         };
-        let (starts, recovery_points) = (checkpoint(LOG_START_CHECKPOINT)?, checkpoint(RECOVERY_POINT_CHECKPOINT)?);
-        let (high_watermarks, cleaned) = (checkpoint(HIGH_WATERMARK_CHECKPOINT)?, checkpoint(CLEANER_CHECKPOINT)?);
+        let starts = checkpoint(LOG_START_CHECKPOINT)?;
+        let recovery_points = checkpoint(RECOVERY_POINT_CHECKPOINT)?;
+        let high_watermarks = checkpoint(HIGH_WATERMARK_CHECKPOINT)?;
+        let cleaned = checkpoint(CLEANER_CHECKPOINT)?;
         let is_clean = entries.contains_key(CLEAN_SHUTDOWN_FILE);
-        let (mut logs, mount_point) = (vec![], fs::mount_point(&self.path));
+        let mut logs = vec![];
+        let mount_point = fs::mount_point(&self.path);
         for (name, directory) in &entries {
             if strip_unique_suffix(name, FUTURE_SUFFIX).is_some() {
                 return Err(ImportError::Move(directory.clone()));
@@ -280,7 +283,8 @@ impl LogFiles {
 /// Fails if the segment has a message of an old format at this position. Returns the segment's size.
 fn check_format_at(path: &Path, position: u64) -> Result<u64, ImportError> {
     let file = fs::OpenOptions::new().read(true).open(path).at(path)?;
-    let (bytes, mut header) = (file.metadata().at(path)?.len(), [0; HEADER_SIZE]);
+    let bytes = file.metadata().at(path)?.len();
+    let mut header = [0; HEADER_SIZE];
     let header = &mut header[..bytes.saturating_sub(position).min(HEADER_SIZE as u64) as usize];
     file.read_exact_at(header, position).at(path)?;
     // A preallocated segment has zeros.

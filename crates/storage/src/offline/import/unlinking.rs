@@ -40,7 +40,8 @@ impl KafkaDirectory {
     fn remove_prefixes(&self, last_shared: &BTreeMap<&Path, Option<Offset>>) -> Result<(), StorageError> {
         // A revert must be possible whatever has happened to Vltava's files.
         let Ok(checkpoint) = OffsetCheckpoint::open(self.path.join(LOG_START_CHECKPOINT)) else { return Ok(()) };
-        let (mut starts, mut earlier) = (vec![], vec![]);
+        let mut starts = vec![];
+        let mut earlier = vec![];
         for (directory, last) in last_shared {
             let partition = name_of(directory).parse::<PartitionName>().ok();
             let (Some(partition), Some(last)) = (partition.filter(|_| directory.parent() == Some(&self.path)), last)

@@ -122,7 +122,8 @@ fn check_epochs(
         }
     }
     if let Some(beyond) = checkpointed.entries().iter().find(|entry| entry.start_offset > end_offset) {
-        let (epoch, start) = (beyond.epoch, beyond.start_offset);
+        let epoch = beyond.epoch;
+        let start = beyond.start_offset;
         inspection.note(&path, format!("epoch {epoch} begins at offset {start}, beyond the log's end {end_offset}"));
     }
     Ok(())

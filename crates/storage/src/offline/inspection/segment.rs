@@ -111,7 +111,8 @@ pub(super) fn inspect(
 
 fn order_problem(batch: &ScannedBatch, end_offset: Offset, next_base_offset: Option<Offset>) -> Option<String> {
     let header = &batch.header;
-    let (base, position) = (header.base_offset, batch.position);
+    let base = header.base_offset;
+    let position = batch.position;
     if header.last_offset_delta < 0 || base < end_offset {
         return Some(format!(
             "the batch at position {position} begins at offset {base}, below the expected offset {end_offset}"
@@ -172,7 +173,8 @@ impl Indexes {
                 }
             }
         };
-        let (offset_path, time_path) = (path_if_exists(OFFSET_INDEX_SUFFIX, 8), path_if_exists(TIME_INDEX_SUFFIX, 12));
+        let offset_path = path_if_exists(OFFSET_INDEX_SUFFIX, 8);
+        let time_path = path_if_exists(TIME_INDEX_SUFFIX, 12);
         let base = base_offset.value();
         let offset_index = offset_path.map(|path| OffsetIndex::for_reading(path, base)).transpose()?;
         let time_index = time_path.map(|path| TimeIndex::for_reading(path, base)).transpose()?;

@@ -28,7 +28,8 @@ fn leftovers_of_earlier_copies_change_no_record() {
         log.close().expect("closed");
         copy_directory(&original, &copy);
 
-        let (log_start_offset, recovery_point) = (log.log_start_offset(), log.log_end_offset());
+        let log_start_offset = log.log_start_offset();
+        let recovery_point = log.log_end_offset();
         let options = LogOptions { log_start_offset, recovery_point, clean_shutdown, ..LogOptions::default() };
         let (copied, report) = Log::open(&copy, Arc::new(config()), options).expect("opened");
         assert_eq!((report.hole_from, report.bytes_cut), (None, 0), "{keys} {clean_shutdown} {has_swap}");

@@ -20,7 +20,8 @@ fn last_stable_offset(log: &Log) -> Offset {
 }
 
 fn compact_stable(log: &mut Log, day: i64, replicated_offset: Offset) {
-    let (stable, now) = (last_stable_offset(log), TimestampMs(NOW.value() + day * DAY));
+    let stable = last_stable_offset(log);
+    let now = TimestampMs(NOW.value() + day * DAY);
     let range = cleanable_range(&log.cleaning_facts(stable, None).expect("readable"), None, now);
     let pass = log.begin_cleaning(range, stable, options(1000), now).keep_deletions_from(replicated_offset);
     run(log, pass, now).expect("cleaned");
@@ -28,7 +29,9 @@ fn compact_stable(log: &mut Log, day: i64, replicated_offset: Offset) {
 
 /// The base offsets of the batches that pass the filter of Kafka's consumer, in small fetches.
 fn read_committed(log: &Log) -> Vec<i64> {
-    let (reader, mut offset, mut visible) = (log.reader(), log.log_start_offset(), vec![]);
+    let reader = log.reader();
+    let mut offset = log.log_start_offset();
+    let mut visible = vec![];
     let limits = ReadLimits { max_bytes: 300, end_offset: last_stable_offset(log), at_least_one_batch: true };
     loop {
         let bytes = reader.read(offset, limits).expect("readable");
@@ -130,8 +133,8 @@ fn a_copy_without_deletions_keeps_nothing_of_a_deleted_topic() {
             }
             (log_dir, log)
         };
-        let ((_old_dir, mut old), (_new_dir, mut new)) =
-            (write(1, 5, ControlKind::Abort), write(2, count, ControlKind::Commit));
+        let (_old_dir, mut old) = write(1, 5, ControlKind::Abort);
+        let (_new_dir, mut new) = write(2, count, ControlKind::Commit);
         append_transactional(&mut old, 2, "left=open");
         old.flush().expect("flushed");
         // An earlier pass of the copy keeps the segments that the deleted topic removes afterwards.
@@ -246,7 +249,8 @@ proptest! {
     #[test]
     fn exactly_the_committed_records_are_visible(steps in prop::collection::vec((0..16, 1..4_i64), 60..120)) {
         let Fixture { directory: _directory, mut log } = fixture();
-        let (mut history, mut high_watermark) = (Vec::new(), Offset(0));
+        let mut history = Vec::new();
+        let mut high_watermark = Offset(0);
         let mut snapshot = None;
         for (day, (step, producer_id)) in (0..).zip(steps) {
             // A snapshot is in progress during most steps.

@@ -46,7 +46,8 @@ async fn flushes(logs: i32, blocks: &'static [bool]) -> usize {
         append(&mut log, 1, 0);
         Arc::new(Partition { log: Mutex::new(log), blocks: Mutex::new(blocks.iter()), is_durable: Notify::new() })
     };
-    let (partitions, flushes) = (Vec::from_iter((1..=logs).map(partition)), Arc::new(AtomicUsize::new(0)));
+    let partitions = Vec::from_iter((1..=logs).map(partition));
+    let flushes = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&flushes);
     let on_flushed = move |_| _ = counted.fetch_add(1, Ordering::Relaxed);
     let flusher = Flusher::start_with_journal(&log_dir, 2, on_flushed, |error| panic!("{error}"));

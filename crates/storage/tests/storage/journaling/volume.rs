@@ -67,7 +67,8 @@ async fn the_journal_is_replayed_whatever_the_setting_is_after_a_crash() {
 async fn a_crash_before_a_file_is_linked_leaves_nothing_whatever_the_setting_is() {
     for setting in [Some("journals"), Some("other"), None] {
         let root = tempfile::tempdir().expect("a temporary directory");
-        let (data, journals) = (root.path().join("data"), root.path().join("journals"));
+        let data = root.path().join("data");
+        let journals = root.path().join("journals");
         drop(load(&data, Some(&journals)).await);
         let crashed = list(&journals).remove(0);
         fs::write(journals.join(&crashed).join("vltava-journal-1"), [0; 4096]).expect("written");
@@ -148,13 +149,15 @@ async fn a_moved_volume_and_a_lost_link_are_found_by_the_salt() {
 
 #[tokio::test]
 async fn another_brokers_volume_is_not_replayed_and_the_own_one_is_set_aside_when_it_returns() {
-    let (disks, other) = (Disks::crashed().await, Disks::crashed().await);
+    let disks = Disks::crashed().await;
+    let other = Disks::crashed().await;
     let identity = MetaProperties {
         node_id: BrokerId(1),
         cluster_id: "cluster".to_owned(),
         directory_id: DirectoryId::from_random([1; 16]),
     };
-    let (away, foreign) = (disks.root.path().join("away"), list(&other.journals));
+    let away = disks.root.path().join("away");
+    let foreign = list(&other.journals);
     fs::rename(&disks.journals, &away).expect("renamed");
     let path = disks.data.join(MetaProperties::FILE_NAME);
     LogDir::open(&disks.data).expect("opened").write_meta_properties(&identity).expect("written");
@@ -165,7 +168,8 @@ async fn another_brokers_volume_is_not_replayed_and_the_own_one_is_set_aside_whe
     // The first run had no directory id yet.
     fs::remove_file(path).expect("removed");
     assert_eq!(disks.restart(Some(&away)).await.0, "");
-    let (kept, last) = (read_set_aside(&disks.data, "vltava-journal-0"), batch(2, 1, 0));
+    let kept = read_set_aside(&disks.data, "vltava-journal-0");
+    let last = batch(2, 1, 0);
     assert!(kept.windows(last.len()).any(|bytes| bytes == last));
     assert_eq!(list(&away).len(), 1);
 }
@@ -215,7 +219,8 @@ async fn a_start_that_ends_before_the_replay_keeps_the_check_of_the_volume() {
 #[tokio::test]
 async fn no_journal_is_created_on_a_volume_before_its_place_is_recorded() {
     let root = tempfile::tempdir().expect("a temporary directory");
-    let (data, journals) = (root.path().join("data"), root.path().join("journals"));
+    let data = root.path().join("data");
+    let journals = root.path().join("journals");
     let (log_dir, _) = load(&data, Some(&journals)).await;
     // As after a start on a full disk.
     fs::remove_file(data.join("vltava-mount-point")).expect("removed");

@@ -136,7 +136,8 @@ mod tests {
     /// Each topic has its number of partitions, and the size of each in GiB. `copy` is mirrored.
     fn check(topics: &[(&str, i64, i64, TopicConfig)], is_full: bool, expected: Expect) {
         let mirror = MirrorStatus { topics: [("copy".to_owned(), 1)].into(), ..MirrorStatus::default() };
-        let (mut directory, mut facts) = (Directory::default(), Facts { mirrors: vec![mirror], ..Facts::default() });
+        let mut directory = Directory::default();
+        let mut facts = Facts { mirrors: vec![mirror], ..Facts::default() };
         for (topic, partitions, size, config) in topics {
             directory.largest_replicas.insert((*topic).to_owned(), size * GIB);
             directory.topic_bytes.insert((*topic).to_owned(), partitions * size * GIB);

@@ -122,7 +122,9 @@ impl Change {
     }
 
     fn event(&self, topics: &Topics<'_>, values: &[&Value]) -> Option<Event> {
-        let (mut kind, mut message, mut outcome) = (self.kind?, self.action.clone(), "OK");
+        let mut kind = self.kind?;
+        let mut message = self.action.clone();
+        let mut outcome = "OK";
         match topics.first_key_value() {
             Some((name, _)) if topics.len() == 1 => message += &format!(" topic {name:.249}"),
             Some(_) => message += &format!(" {} topics", topics.len()),
@@ -188,7 +190,8 @@ pub(super) fn events(changes: &[Change]) -> Vec<Event> {
         partitions.extend(*partition);
         values.extend(&change.values);
     }
-    let (mut by_values, mut rest) = (BTreeMap::new(), BTreeMap::new());
+    let mut by_values = BTreeMap::new();
+    let mut rest = BTreeMap::new();
     for ((sort, topic), (change, partitions, values)) in by_topic {
         let key: (_, Vec<&Value>) = (sort, values);
         let (_, topics) = if by_values.len() < MAX_EVENTS_WITH_VALUES || by_values.contains_key(&key) {
@@ -218,7 +221,8 @@ mod tests {
 
     fn expansion(topic: usize, before: usize, error: ErrorCode) -> Change {
         let change = Change::new(PARTITIONS_ADDED, String::new(), error.code());
-        let (before, after) = (Some(before.to_string()), Some("5000".to_owned()));
+        let before = Some(before.to_string());
+        let after = Some("5000".to_owned());
         change.of_topic("expand", format!("t{topic}").as_str()).with_value("partitions", before, after)
     }
 

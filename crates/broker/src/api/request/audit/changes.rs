@@ -241,7 +241,8 @@ pub fn alter_partition_reassignments(
 ) -> Vec<Change> {
     let results = request.topics.iter().zip(&response.responses).flat_map(|(topic, results)| {
         topic.partitions.iter().zip(&results.partitions).map(|(asked, result)| {
-            let (index, image) = (asked.partition_index, &context.image);
+            let index = asked.partition_index;
+            let image = &context.image;
             let partition = partition(&topic.name, index);
             let state = image.topic_by_name(&topic.name).and_then(|topic| topic.partition(PartitionIndex(index)));
             let before = state.map(|state| format!("{:?}", Vec::from_iter(state.replicas.iter().map(|id| id.value()))));
@@ -315,7 +316,8 @@ pub fn update_features(
 ) -> Vec<Change> {
     let updates =
         request.feature_updates.iter().filter(|_| !request.validate_only).map(|update| {
-            let (name, level) = (update.feature.as_str(), update.max_version_level);
+            let name = update.feature.as_str();
+            let level = update.max_version_level;
             let before = context.image.features.get(name).copied().unwrap_or(0);
             Change::new(CLUSTER_CHANGED, format!("set feature {name} to level {level}"), response.error_code)
                 .with_value("level", Some(before.to_string()), Some(level.to_string()))
@@ -429,7 +431,8 @@ fn configs<'a>(
 
 /// The value of a config that was not overridden. This broker does not know the files of other brokers.
 fn inherited(context: &RequestContext<'_>, resource: Option<&ConfigResource>, name: &str) -> String {
-    let (broker_id, properties) = (context.broker.node_id, &context.broker.config.properties);
+    let broker_id = context.broker.node_id;
+    let properties = &context.broker.config.properties;
     let configs = Configs { image: &context.image, broker_id, properties };
     let value = match resource {
         Some(ConfigResource::Topic(topic_id)) => configs.topic_value(*topic_id, name).and_then(|it| it.value),

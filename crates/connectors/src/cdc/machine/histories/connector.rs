@@ -301,8 +301,8 @@ impl Run {
         let rows = table.rows.iter().filter(|row| backfill.partition.is_none_or(|id| *row.0 == KEYS + id));
         let rows: Vec<_> = rows.filter(is_unread).take(CHUNK_ROWS).collect();
         self.records.extend(rows.iter().map(|row| Record::read(table.name, *row)));
-        let (last, end) =
-            (rows.last().map(|row| bound(*row.0)), ReadEnd { flushed: database.end, visible: database.end });
+        let last = rows.last().map(|row| bound(*row.0));
+        let end = ReadEnd { flushed: database.end, visible: database.end };
         self.machine.on_chunk(Chunk::Read { last, is_last: rows.len() < CHUNK_ROWS, end });
     }
 

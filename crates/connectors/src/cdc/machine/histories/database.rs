@@ -90,7 +90,8 @@ impl Database {
     /// Logs effects that the caller has applied to the table. Returns the transaction.
     pub(super) fn commit(&mut self, table: u32, effects: Vec<Effect>, time_us: i64) -> u32 {
         let (name, shape) = self.tables.get(&table).map_or(("signals", 0), |table| (table.name, table.shape()));
-        let (start, transaction) = (self.end.0, self.new_id());
+        let start = self.end.0;
+        let transaction = self.new_id();
         // Neighbours share a position, as the rows of a `COPY` do.
         let change = |(index, effect): (u64, _)| Change { lsn: Lsn(start + index / 2), table, name, shape, effect };
         let changes: Vec<_> = (0..).zip(effects).map(change).filter(|_| self.publication.is_some()).collect();

@@ -137,7 +137,8 @@ impl<'a> Line<'a> {
     fn fetch(&self, member_epoch: i32) -> offset_fetch_request::OffsetFetchRequestGroup {
         let topic =
             make!(offset_fetch_request::OffsetFetchRequestTopics { name: "t".into(), partition_indexes: vec![0] });
-        let (member_id, topics) = (self.word(1).map(Into::into), Some(vec![topic]));
+        let member_id = self.word(1).map(Into::into);
+        let topics = Some(vec![topic]);
         make!(offset_fetch_request::OffsetFetchRequestGroup { group_id: "g".into(), member_id, member_epoch, topics })
     }
 }

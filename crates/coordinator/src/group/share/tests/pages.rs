@@ -35,7 +35,8 @@ enum Step {
 
 impl Leader {
     fn new() -> Self {
-        let (mut world, dead_letter_topic) = (World::new(), Some("dlq.g".to_owned()));
+        let mut world = World::new();
+        let dead_letter_topic = Some("dlq.g".to_owned());
         let config = ShareConfig { backoff_ms: 10, dead_letter_topic, stores_changes: true, ..ShareConfig::default() };
         world.alter(0, 0);
         let loaded = Snapshot::decode(&world.write(0, 1, 0, at(0)).unwrap()).unwrap();
@@ -119,7 +120,8 @@ impl Leader {
                 );
             }
             Step::LoseWrite(limit, fails) => {
-                let (old, new) = (self.stored().states(), self.current().states());
+                let old = self.stored().states();
+                let new = self.current().states();
                 self.world.append_limit = limit;
                 let _ = self.send();
                 self.world.append_limit = usize::MAX;

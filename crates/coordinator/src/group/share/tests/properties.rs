@@ -54,10 +54,12 @@ fn run(world: &mut World, step: Step) {
 
 /// After one heartbeat each, every subscribed partition has a state and a member, and every member has work.
 fn check_one_round(world: &mut World) {
-    let (topics, mut subscribed) = (Arc::clone(&world.cluster.lock().unwrap().topics), Partitions::new());
+    let topics = Arc::clone(&world.cluster.lock().unwrap().topics);
+    let mut subscribed = Partitions::new();
     for id in world.clients.clone().keys() {
         world.heartbeat(id, "");
-        let (group, (_, read)) = (&world.coordinator.shares.groups["g"], &world.clients[id]);
+        let group = &world.coordinator.shares.groups["g"];
+        let (_, read) = &world.clients[id];
         let own = group.members[id].metadata.topics.iter().filter_map(|name| topics.get(name));
         let own: Partitions = own.flat_map(|(topic_id, count)| of_topic(topic_id, 0..count)).collect();
         assert_eq!(*read, group.members[id].assignment.partitions);
@@ -112,9 +114,12 @@ proptest! {
     fn only_the_last_loader_since_a_reset_changes_the_state(steps in vec((0..8, 2..8_u8), 0..60)) {
         let mut world = World::new();
         world.alter(0, 0);
-        let (mut start, mut last_epoch, mut last_owner) = (0, 0, 0);
+        let mut start = 0;
+        let mut last_epoch = 0;
+        let mut last_owner = 0;
         for (offset, (kind, leader)) in (1_i64..).zip(steps) {
-            let (epoch, owner) = (i32::from(leader / 2), u64::from(leader));
+            let epoch = i32::from(leader / 2);
+            let owner = u64::from(leader);
             let sequence = if kind < 4 { 0 } else { offset.unsigned_abs() };
             let mut write = || world.write(epoch, owner, sequence, at(offset));
             if kind == 0 {

@@ -84,7 +84,8 @@ proptest! {
         count in 1..40,
         standbys in 0..3_usize,
     ) {
-        let (mut members, config) = (Vec::from_iter(processes.iter().map(|it| member(it))), with_standbys(standbys));
+        let mut members = Vec::from_iter(processes.iter().map(|it| member(it)));
+        let config = with_standbys(standbys);
         reassign(&mut members[1..], count, &config);
         reassign(&mut members, count, &config);
         let actives = Vec::from_iter(members.iter().map(active));

@@ -60,7 +60,9 @@ struct Fleet {
 impl Fleet {
     fn new(seed: u64) -> Self {
         let mut random = Random(seed);
-        let (instances, usual, is_mixed) = (3 + random.below(10), 1 + random.below(4), random.below(3) == 0);
+        let instances = 3 + random.below(10);
+        let usual = 1 + random.below(4);
+        let is_mixed = random.below(3) == 0;
         let threads = (0..=instances).map(|_| if is_mixed { 1 + random.below(4) } else { usual }).collect();
         let subtopologies = (0..=random.below(4)).map(|id| {
             let range = TaskRange { count: 4 + random.below(29) as i32, is_stateful: id == 0 || random.below(4) > 0 };

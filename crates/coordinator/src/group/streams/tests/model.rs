@@ -99,7 +99,8 @@ impl Model {
     /// A client that the coordinator has removed does not count: its commits are fenced.
     fn check_exclusive(&self) {
         let Some(group) = self.world.service.0.streams_group("g") else { return };
-        let (mut active, mut on_processes) = (BTreeMap::new(), BTreeMap::new());
+        let mut active = BTreeMap::new();
+        let mut on_processes = BTreeMap::new();
         for client in self.clients.iter().filter(|client| group.members.contains_key(&client.id)) {
             for task in &client.running {
                 let other = on_processes.insert((&client.process, task.with_role(Role::Active)), &client.id);

@@ -33,7 +33,8 @@ fn commit(world: &mut World, member_id: &str, epoch: i32, partition_index: i32) 
 
 #[test]
 fn tasks_wait_for_source_topics_and_then_for_internal_topics() {
-    let (mut world, mut client) = (World::with_topics(0), Client::new("a", "a"));
+    let mut world = World::with_topics(0);
+    let mut client = Client::new("a", "a");
     assert_eq!(statuses(&client.beat(&mut world)), "1 Source topics t are missing.");
     world.set_topic("t", 2);
     let result = world.heartbeat(client.request()).unwrap();
@@ -56,7 +57,8 @@ fn tasks_wait_for_source_topics_and_then_for_internal_topics() {
 
 #[test]
 fn a_repartition_topic_follows_the_source_that_it_is_joined_with() {
-    let (mut world, mut request) = (World::with_topics(0), Client::new("a", "a").request());
+    let mut world = World::with_topics(0);
+    let mut request = Client::new("a", "a").request();
     let second = &mut request.topology.as_mut().unwrap().subtopologies[1];
     second.source_topics = vec!["u".into()];
     second.copartition_groups =
@@ -86,7 +88,8 @@ fn an_invalid_or_oversized_topology_changes_nothing() {
         (|all| all[0].source_topics = vec![StrBytes::from("t".repeat(249)); 4000], "the limit is 921600"),
     ];
     for (edit, expected) in cases {
-        let (mut world, mut request) = (World::with_topics(0), Client::new("a", "a").request());
+        let mut world = World::with_topics(0);
+        let mut request = Client::new("a", "a").request();
         world.set_topic("t", 2);
         edit(&mut request.topology.as_mut().unwrap().subtopologies);
         let response = world.heartbeat(request).unwrap().response;
@@ -98,7 +101,8 @@ fn an_invalid_or_oversized_topology_changes_nothing() {
 
 #[test]
 fn unknown_tasks_and_repeated_offsets_are_refused() {
-    let (mut world, mut client) = (World::with_topics(2), Client::new("a", "a"));
+    let mut world = World::with_topics(2);
+    let mut client = Client::new("a", "a");
     client.beat(&mut world);
     let edits: [fn(&mut Request); 3] = [
         |request| request.standby_tasks = Some(vec![make!(TaskIds { subtopology_id: "2".into() })]),
@@ -114,7 +118,8 @@ fn unknown_tasks_and_repeated_offsets_are_refused() {
 
 #[test]
 fn the_largest_topology_fits_the_records_of_one_member() {
-    let (mut world, mut client) = (World::with_topics(20_000), Client::new("a", "a"));
+    let mut world = World::with_topics(20_000);
+    let mut client = Client::new("a", "a");
     client.beat(&mut world);
     assert_eq!(client.assigned.len(), 40_000);
     assert!(world.log.iter().flat_map(|record| &record.value).all(|value| value.len() < 450 * 1024));
@@ -156,7 +161,9 @@ fn an_earlier_epoch_commits_only_the_tasks_held_since_then() {
 
 #[test]
 fn a_member_that_does_not_revoke_is_removed() {
-    let (mut world, mut a, mut b) = (World::with_topics(2), Client::new("a", "a"), Client::new("b", "b"));
+    let mut world = World::with_topics(2);
+    let mut a = Client::new("a", "a");
+    let mut b = Client::new("b", "b");
     a.beat(&mut world);
     for _ in 0..3 {
         b.beat(&mut world);
@@ -218,7 +225,8 @@ fn an_empty_group_converts_in_both_directions_and_keeps_its_offsets() {
 
 #[test]
 fn a_conversion_that_is_never_completed_keeps_old_offsets() {
-    let (mut world, mut client) = (World::with_topics(2), Client::new("a", "a"));
+    let mut world = World::with_topics(2);
+    let mut client = Client::new("a", "a");
     let retention_ms = world.service.0.config.offsets_retention_ms as u64;
     world.configure(|config| config.timings.session_timeout_ms = i32::MAX);
     client.beat(&mut world);
@@ -235,7 +243,8 @@ fn a_conversion_that_is_never_completed_keeps_old_offsets() {
 
 #[test]
 fn an_empty_group_expires_with_its_offsets() {
-    let (mut world, mut client) = (World::with_topics(2), Client::new("a", "a"));
+    let mut world = World::with_topics(2);
+    let mut client = Client::new("a", "a");
     let retention_ms = world.service.0.config.offsets_retention_ms as u64;
     world.configure(|config| config.timings.session_timeout_ms = i32::MAX);
     client.beat(&mut world);

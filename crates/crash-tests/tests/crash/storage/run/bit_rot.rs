@@ -46,7 +46,8 @@ impl Run {
     /// Flips a bit of a readable, flushed batch, and returns its file and the file's length. Skips the leader epoch,
     /// which the CRC does not cover and only a scrub checks.
     fn corrupt_random_batch(&mut self, index: usize) -> Result<Option<(std::path::PathBuf, u64)>, StorageError> {
-        let (test_log, random) = (&mut self.logs[index], &mut self.random);
+        let test_log = &mut self.logs[index];
+        let random = &mut self.random;
         let log = test_log.log.as_ref().expect("a log");
         let candidates: Vec<_> = test_log.model.between(test_log.model.start, test_log.model.durable_end).collect();
         if candidates.is_empty() {
@@ -80,8 +81,8 @@ impl Run {
     /// The scrub must find the corruption if the segment is closed.
     fn check_scrub(&mut self, index: usize) -> Outcome {
         let test_log = &self.logs[index];
-        let (log, corrupt_batch) =
-            (test_log.log.as_ref().expect("a log"), test_log.corrupt_batch.expect("a corrupt batch"));
+        let log = test_log.log.as_ref().expect("a log");
+        let corrupt_batch = test_log.corrupt_batch.expect("a corrupt batch");
         self.transcript.lines.push("  scrub".to_owned());
         crate::storage::check::check_scrub(log, test_log.model.durable_end, corrupt_batch)
     }

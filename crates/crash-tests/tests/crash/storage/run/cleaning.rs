@@ -10,13 +10,15 @@ use crate::storage::model::{Allowed, Cleaning};
 impl Run {
     /// Starts or continues a compaction, and may leave it unfinished.
     pub(super) fn compact(&mut self, index: usize) -> Outcome {
-        let (test_log, random) = (&mut self.logs[index], &mut self.random);
+        let test_log = &mut self.logs[index];
+        let random = &mut self.random;
         let log = test_log.log.as_mut().expect("a log");
         let (mut pass, cleaning) = match test_log.pass.take() {
             Some(in_progress) => in_progress,
             None => {
                 self.now += random.below(DAY_MS as u64) as i64;
-                let (now, committed) = (TimestampMs(self.now), Offset(test_log.model.durable_end));
+                let now = TimestampMs(self.now);
+                let committed = Offset(test_log.model.durable_end);
                 let cleaned_up_to = self.log_dirs[test_log.dir_index].cleaned_up_to(&test_log.name);
                 let facts = log.cleaning_facts(committed, cleaned_up_to)?;
                 let range = cleanable_range(&facts, cleaned_up_to, now);

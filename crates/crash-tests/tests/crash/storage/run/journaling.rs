@@ -52,7 +52,8 @@ impl Run {
 
     /// Flushes all logs of a directory as one group.
     fn commit(&mut self, directory: usize) -> Outcome {
-        let (mut indexes, mut flushes) = (vec![], vec![]);
+        let mut indexes = vec![];
+        let mut flushes = vec![];
         for index in 0..self.logs.len() {
             let log = self.logs[index].log.as_ref().filter(|_| self.logs[index].dir_index == directory);
             match log.and_then(|log| log.begin_flush()) {

@@ -8,7 +8,8 @@ use crate::storage::model::Allowed;
 impl Run {
     /// Starts, continues, cancels or completes a move.
     pub(super) fn advance_move(&mut self, index: usize) -> Outcome {
-        let (test_log, random) = (&mut self.logs[index], &mut self.random);
+        let test_log = &mut self.logs[index];
+        let random = &mut self.random;
         let target = &self.log_dirs[1 - test_log.dir_index];
         let log = test_log.log.as_mut().expect("a log");
         let Some(mut future) = test_log.future.take() else {

@@ -18,7 +18,8 @@ impl Run {
         test_log.in_progress = Some(Allowed { may_be_missing: true, ..Allowed::after(&test_log.model) });
         test_log.topics += 1;
         let topic_id = TopicId::from_random([test_log.topics; 16]);
-        let (log_dir, config) = (&self.log_dirs[test_log.dir_index], Arc::clone(&self.config));
+        let log_dir = &self.log_dirs[test_log.dir_index];
+        let config = Arc::clone(&self.config);
         test_log.log = if self.is_journaled && self.random.below(2) == 0 {
             log_dir.sync_created(vec![log_dir.create_unsynced(&test_log.name, topic_id, config)?])?.pop()
         } else {
@@ -28,7 +29,8 @@ impl Run {
     }
 
     pub(super) fn append(&mut self, index: usize) -> Outcome {
-        let (test_log, random) = (&mut self.logs[index], &mut self.random);
+        let test_log = &mut self.logs[index];
+        let random = &mut self.random;
         let log = test_log.log.as_mut().expect("a log");
         if random.below(4) == 0 {
             test_log.model.epoch += 1;
@@ -43,7 +45,8 @@ impl Run {
     }
 
     pub(super) fn append_after_gap(&mut self, index: usize) -> Outcome {
-        let (test_log, random) = (&mut self.logs[index], &mut self.random);
+        let test_log = &mut self.logs[index];
+        let random = &mut self.random;
         let base = test_log.model.end + 1 + random.below(20) as i64;
         let bytes = test_log.model.append(random, base, 1);
         self.transcript.lines.push(format!("{}: append {base}..{} after a gap", test_log.name, test_log.model.end));
@@ -65,7 +68,8 @@ impl Run {
     /// Flushes as the flusher does. Records appended between the start and the end of a flush are not covered by it.
     pub(super) fn flush_while_appending(&mut self, index: usize) -> Outcome {
         let Some(flush) = self.logs[index].log.as_ref().expect("a log").begin_flush() else { return Ok(()) };
-        let (up_to, before) = (flush.up_to().value(), self.random.below(2) == 0);
+        let up_to = flush.up_to().value();
+        let before = self.random.below(2) == 0;
         self.note(format!("{}: flush up to {up_to}, and meanwhile", self.logs[index].name));
         if before {
             flush.run()?;
@@ -94,7 +98,8 @@ impl Run {
     }
 
     pub(super) fn truncate(&mut self, index: usize) -> Outcome {
-        let (test_log, random) = (&mut self.logs[index], &mut self.random);
+        let test_log = &mut self.logs[index];
+        let random = &mut self.random;
         let lowest = test_log.model.batches.first().map_or(test_log.model.start, |batch| batch.base());
         let offset = match random.below(12) {
             0 => lowest,
@@ -132,7 +137,8 @@ impl Run {
     }
 
     pub(super) fn reset(&mut self, index: usize) -> Outcome {
-        let (test_log, random) = (&mut self.logs[index], &mut self.random);
+        let test_log = &mut self.logs[index];
+        let random = &mut self.random;
         let offset = test_log.model.draw_offset(random) + random.below(30) as i64;
         self.transcript.lines.push(format!("{}: reset to {offset}", test_log.name));
         let before = test_log.model.clone();
@@ -150,7 +156,8 @@ impl Run {
 
     /// Advances the log start as DeleteRecords or a leader does: never beyond the committed records.
     pub(super) fn advance_start(&mut self, index: usize) -> Outcome {
-        let (test_log, random) = (&mut self.logs[index], &mut self.random);
+        let test_log = &mut self.logs[index];
+        let random = &mut self.random;
         let offset = test_log.model.draw_offset(random).min(test_log.model.durable_end);
         self.transcript.lines.push(format!("{}: advance the start to {offset}", test_log.name));
         test_log.log.as_mut().expect("a log").advance_log_start_offset(Offset(offset))?;
@@ -168,7 +175,8 @@ impl Run {
         let high_watermark = Offset(test_log.model.durable_end);
         let now = 1000 + 10 * test_log.model.end;
         let deleted = log.delete_old_segments(TimestampMs(now), high_watermark)?;
-        let (before, start) = (test_log.model.start, deleted.log_start_offset.value());
+        let before = test_log.model.start;
+        let start = deleted.log_start_offset.value();
         let config = &self.config;
         let is_time_based_only = !config.delete_by_retention || config.retention_bytes < 0;
         let keeps_all = !config.delete_by_retention || config.retention_ms < 0;

@@ -170,7 +170,8 @@ fn allow_to_be_missing(test_log: &mut TestLog) {
 }
 
 fn note(transcript: &mut Transcript, loaded: &LoadedLog, allowed: &Allowed) {
-    let (start, end) = (loaded.log.log_start_offset(), loaded.log.log_end_offset());
+    let start = loaded.log.log_start_offset();
+    let end = loaded.log.log_end_offset();
     transcript.lines.push(format!(
         "  {}: {start}..{end} of {}..{}, durable {}, {:?}",
         loaded.partition, allowed.model.start, allowed.model.end, allowed.min_end, loaded.recovery

@@ -29,7 +29,8 @@ fn load_bystander(disk: &SimDisk) -> LoadedLog {
 #[test]
 pub(super) fn a_truncation_keeps_the_log_start_offsets_of_other_logs() {
     for seed in 0..DISKS {
-        let (disk, log_dir) = (mount(seed), open());
+        let disk = mount(seed);
+        let log_dir = open();
         let [other, mut log] = [bystander(), name()].map(|name| create_checkpointed(&log_dir, &name));
         log.truncate_to(Offset(1)).expect("truncated");
         drop((other, log, log_dir));
@@ -40,7 +41,9 @@ pub(super) fn a_truncation_keeps_the_log_start_offsets_of_other_logs() {
 #[test]
 pub(super) fn a_move_keeps_the_recovery_points_of_other_logs() {
     for seed in 0..DISKS {
-        let (disk, target, source) = (mount(seed), open(), open_other().expect("the disk works"));
+        let disk = mount(seed);
+        let target = open();
+        let source = open_other().expect("the disk works");
         let other = create_checkpointed(&target, &bystander());
         let active_bytes = other.segments().last().expect("a log has a segment").size_bytes;
         relocate(&source, &target, create_checkpointed(&source, &name())).expect("moved");

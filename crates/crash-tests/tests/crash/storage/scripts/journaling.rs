@@ -128,7 +128,8 @@ fn buffered_commits_reach_their_segment_although_another_process_fills_the_disk(
     for (seed, crashes) in (0..SETUPS).flat_map(|seed| [(seed, false), (seed, true)]) {
         let (disk, log_dir, logs, end) = buffered(seed);
         let segment = logs[0].directory().join("00000000000000000000.log");
-        let (written, size) = (|| fs::metadata(&segment).expect("it exists").len(), logs[0].size_bytes());
+        let written = || fs::metadata(&segment).expect("it exists").len();
+        let size = logs[0].size_bytes();
         assert!(written() < size, "disk {seed}");
         let space = fs::space(Path::new(DIRECTORY)).expect("the disk works");
         disk.set_capacity(space.total_bytes - space.available_bytes);
@@ -162,7 +163,8 @@ fn buffered_commits_are_kept_and_served_while_not_even_the_reserve_makes_space()
 pub fn a_log_of_a_batch_survives_a_power_loss_after_the_sync() {
     let topic_id = TopicId::from_random([1; 16]);
     for seed in 0..DISKS {
-        let (disk, log_dir) = (mount(seed), open());
+        let disk = mount(seed);
+        let log_dir = open();
         let new = log_dir.create_unsynced(&name(), topic_id, config()).expect("created");
         drop(log_dir.sync_created(vec![new]).expect("synced"));
         drop(log_dir);
@@ -175,7 +177,8 @@ pub fn a_log_of_a_batch_survives_a_power_loss_after_the_sync() {
 pub fn a_log_of_a_batch_keeps_its_topic_id_even_if_the_process_ends_before_the_sync() {
     let topic_id = TopicId::from_random([1; 16]);
     for (seed, is_synced) in (0..SETUPS).flat_map(|seed| [(seed, false), (seed, true)]) {
-        let (disk, log_dir) = (mount(seed), open());
+        let disk = mount(seed);
+        let log_dir = open();
         let new = log_dir.create_unsynced(&name(), topic_id, config()).expect("created");
         let synced = is_synced.then(|| log_dir.sync_created(vec![new]).expect("synced").remove(0));
         drop(log_dir);
@@ -196,7 +199,8 @@ fn deletion_and_retention_work_while_buffered_commits_cannot_be_written() {
             append(&mut logs[0]).and_then(|()| logs[0].flush()).expect("flushed");
         }
         commit(&log_dir, &mut logs[..1]);
-        let (mut log, now) = (logs.remove(0), TimestampMs(0));
+        let mut log = logs.remove(0);
+        let now = TimestampMs(0);
         let mut end = log.log_end_offset();
         disk.set_capacity(0);
         if deletes_log {
@@ -216,7 +220,8 @@ fn deletion_and_retention_work_while_buffered_commits_cannot_be_written() {
 #[test]
 fn a_log_of_a_batch_whose_sync_failed_is_opened_or_removed() {
     for seed in 0..DISKS {
-        let (disk, log_dir) = (mount(seed), open());
+        let disk = mount(seed);
+        let log_dir = open();
         drop(create(&log_dir));
         let second = PartitionName::new("orders", PartitionIndex(1));
         let new = log_dir.create_unsynced(&second, TopicId::from_random([1; 16]), config()).expect("created");

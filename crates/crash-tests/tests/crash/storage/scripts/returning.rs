@@ -109,7 +109,8 @@ fn undo() -> Result<(), StorageError> {
 
 /// Every file with its contents, and every directory.
 fn tree() -> Tree {
-    let (mut tree, mut pending) = (Tree::new(), vec![PathBuf::from(DIRECTORY)]);
+    let mut tree = Tree::new();
+    let mut pending = vec![PathBuf::from(DIRECTORY)];
     while let Some(path) = pending.pop() {
         if fs::metadata(&path).expect("it exists").is_dir() {
             pending.extend(fs::read_dir(&path).expect("readable").map(|entry| entry.expect("an entry").path()));

@@ -23,7 +23,8 @@ fn append_aborted(log: &mut Log) {
         let builder = BatchBuilder::new().base_offset(Offset(offset)).leader_epoch(LeaderEpoch(0));
         builder.producer(ProducerId(1), ProducerEpoch(0), sequence).transactional()
     };
-    let (mut data, mut marker) = (builder(0, Sequence(0)), builder(1, Sequence::NONE).control());
+    let mut data = builder(0, Sequence(0));
+    let mut marker = builder(1, Sequence::NONE).control();
     data.append(TimestampMs(1000), None, Some(&[0; 100]), &[]);
     marker.append_control(TimestampMs(1001), ControlKind::Abort, &[0; 6]);
     log.append_as_leader(&[data.build(), marker.build()].concat()).expect("appended");
@@ -58,7 +59,8 @@ fn files() -> BTreeMap<PathBuf, Vec<u8>> {
 #[test]
 fn a_close_and_a_snapshot_take_few_syncs() {
     let syncs = |operation: Operation, count, fill: fn(&mut Log)| {
-        let (disk, log_dir) = (mount(0), open());
+        let disk = mount(0);
+        let log_dir = open();
         let mut logs = create_logs(&log_dir, count, fill);
         let before = disk.counts().syncs;
         operation(&log_dir, &mut logs).expect("the disk works");
@@ -74,7 +76,8 @@ fn a_close_and_a_snapshot_take_few_syncs() {
 pub(super) fn a_power_loss_during_a_snapshot_or_a_close_loses_no_abort() {
     for operation in [snapshot, close_together, close_each] {
         for seed in 0..5 * DISKS {
-            let (disk, log_dir) = (mount(seed), open());
+            let disk = mount(seed);
+            let log_dir = open();
             let mut logs = create_logs(&log_dir, 1, append_aborted);
             logs[0].flush().expect("flushed");
             disk.set_faults(Faults { power_fails_at: Some(1 + seed % 30), ..Faults::default() });
@@ -97,7 +100,8 @@ pub(super) fn closed_logs_survive_a_power_loss_unchanged() {
     };
     for (operation, count) in [(after_snapshot, 1), (close_together, 2), (close_each, 1)] {
         for seed in 0..DISKS / 4 {
-            let (disk, log_dir) = (mount(seed), open());
+            let disk = mount(seed);
+            let log_dir = open();
             operation(&log_dir, &mut create_logs(&log_dir, count, append_aborted)).expect("closed");
             let written = files();
             disk.lose_power();
@@ -142,7 +146,8 @@ fn log_with_expired_marker(log_dir: &LogDir) -> Log {
 #[test]
 pub(super) fn a_snapshot_does_not_reopen_a_transaction_whose_marker_was_compacted() {
     for seed in 0..10 * DISKS {
-        let (disk, log_dir) = (mount(seed), open());
+        let disk = mount(seed);
+        let log_dir = open();
         let mut log = log_with_expired_marker(&log_dir);
         disk.set_faults(Faults { power_fails_at: Some(1 + seed % 80), ..Faults::default() });
         assert!(compact(&mut log).is_ok() || disk.is_without_power());

@@ -76,7 +76,8 @@ fn restore_creates_its_topic_once_and_ends_with_it() {
 
 #[test]
 fn only_the_current_attempt_finishes_a_restore() {
-    let (mut cluster, resume) = (Cluster::new(), RemoteChange::ResumeRestore { topic_id: TOPIC, skips_damaged: true });
+    let mut cluster = Cluster::new();
+    let resume = RemoteChange::ResumeRestore { topic_id: TOPIC, skips_damaged: true };
     cluster.begin(|_| ()).unwrap();
     assert_eq!([cluster.end(5, Some("corrupt")), cluster.end(6, None)], [Ok(true), Ok(false)]);
     assert_eq!(cluster.change(&resume), Ok(true));

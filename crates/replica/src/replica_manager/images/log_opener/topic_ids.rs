@@ -69,7 +69,8 @@ impl LogOpener {
 
     /// Sets aside the directory of a log that could not be opened, so that a new log can take its name.
     pub(super) fn set_unreadable_log_aside(&self, replica: &Replica) -> Result<(), NotOpened> {
-        let (name, topic_id) = (&replica.name, replica.id.topic_id);
+        let name = &replica.name;
+        let topic_id = replica.id.topic_id;
         if let Some(log_dir) = self.unreadable_in(replica) {
             let reason = match log_dir.topic_id_of(name) {
                 Ok(found) if found == topic_id => SetAsideReason::Unreadable,
@@ -98,7 +99,8 @@ impl LogOpener {
     /// Gives the only complete log its topic id, if it has none and the broker hosted the topic, or if an operator asks.
     /// Any other log is fetched again, because a foreign one may have other records at the same offsets and epochs.
     fn adopt(&self, replica: &Replica) -> Option<LoadedLog> {
-        let (name, topic_id) = (&replica.name, replica.id.topic_id);
+        let name = &replica.name;
+        let topic_id = replica.id.topic_id;
         let log_dir =
             self.unreadable_in(replica).filter(|_| replica.may_have_existed && replica.is_leader_candidate)?;
         let is_mixed = log_dir.has_other_topic(name, topic_id).ok()?;
@@ -158,9 +160,11 @@ impl LogOpener {
         let LoadedLog { partition, log, log_dir, high_watermark, .. } = found;
         let last_epoch = log.epochs().latest().map(|latest| latest.epoch);
         let id = TopicPartition { topic_id: log.topic_id(), partition: partition.partition };
-        let (hosted, is_other) = (self.recorder.at_start(log_dir)?, log_dir.may_be_of_other_history(partition));
+        let hosted = self.recorder.at_start(log_dir)?;
+        let is_other = log_dir.may_be_of_other_history(partition);
         let disposal = disposal(partition, id.topic_id, last_epoch, hosted, is_other, image)?;
-        let (log_start_offset, log_end_offset) = (log.log_start_offset(), log.log_end_offset());
+        let log_start_offset = log.log_start_offset();
+        let log_end_offset = log.log_end_offset();
         let offsets = LogOffsets {
             log_start_offset,
             high_watermark: *high_watermark,

@@ -47,7 +47,8 @@ pub(super) async fn clean(
     let started = Instant::now();
     let mut space = CleanerSpace::new(partition.disk());
     loop {
-        let (owner, partitions) = (Arc::clone(partition), Weak::clone(partitions));
+        let owner = Arc::clone(partition);
+        let partitions = Weak::clone(partitions);
         let progress;
         (pass, space, progress) = task::blocking(move || {
             let progress = step_within_space(&owner, &partitions, &mut pass, &mut space);

@@ -193,7 +193,8 @@ impl Parser<'_> {
     fn pattern(&mut self) -> Option<Pattern> {
         let text = self.rest.trim_start().strip_prefix('/')?;
         let (end, _) = text.match_indices('/').find(|(at, _)| !text[..*at].ends_with('\\'))?;
-        let (source, rest) = (&text[..end], &text[end + 1..]);
+        let source = &text[..end];
+        let rest = &text[end + 1..];
         let (flags, rest) = rest.strip_prefix('i').map_or(("", rest), |rest| ("(?i)", rest));
         let pattern = Pattern::new(&format!("{flags}{source}")).ok()?;
         self.rest = rest;

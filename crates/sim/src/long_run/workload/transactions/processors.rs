@@ -96,7 +96,8 @@ impl Member<'_> {
     }
 
     async fn process(&mut self, records: &[ConsumerRecord]) -> anyhow::Result<()> {
-        let (context, positions) = (self.context, self.consumer.positions());
+        let context = self.context;
+        let positions = self.consumer.positions();
         if positions.is_empty() {
             return Ok(());
         }
@@ -104,7 +105,8 @@ impl Member<'_> {
         for input in records {
             self.producer.send(record(context, transaction, Some(read(context, input)))).await?;
         }
-        let (sent_at, group) = (now(), self.consumer.group_metadata()?);
+        let sent_at = now();
+        let group = self.consumer.group_metadata()?;
         self.producer.send_offsets(positions.clone(), &group).await?;
         context.history().operation("TxnOffsetCommit", sent_at, true);
         check(context, |history| {

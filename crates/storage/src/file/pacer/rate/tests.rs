@@ -28,7 +28,10 @@ impl Disk {
     /// Runs a job that could move 1,000 MiB/s for three seconds. Flushes take ten times as long while it exceeds `spare`
     /// MiB/s. Returns its rate, and the percentage of slow flushes.
     fn run(&mut self, job: Job, spare: f64) -> (u32, u32) {
-        let (mut next_step, mut steps, mut slow, mut speed) = (self.now, 0, 0, 0.0);
+        let mut next_step = self.now;
+        let mut steps = 0;
+        let mut slow = 0;
+        let mut speed = 0.0;
         for _ in 0..3000 {
             while next_step <= self.now {
                 if job == Job::CatchUpWrite {

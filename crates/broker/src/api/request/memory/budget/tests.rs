@@ -119,7 +119,8 @@ async fn an_unwritten_response_keeps_its_own_size_until_a_request_starves() {
 
 #[test]
 fn refusals_are_logged_once_a_second() {
-    let (memory, start) = (RequestMemory::new(LIMIT), Instant::now());
+    let memory = RequestMemory::new(LIMIT);
+    let start = Instant::now();
     let turns = [0, 1, 999, 1000, 1001].map(|ms| memory.try_log_refusal(start + Duration::from_millis(ms)));
     assert_eq!(turns, [Some(0), None, None, Some(2), None]);
 }
