@@ -327,6 +327,19 @@ def test_a_deleted_topic_is_filled_again(make_worker, cluster, database, case):
 
 
 @pytest.mark.long
+def test_the_deleted_topic_of_a_table_without_a_key_is_a_gap(make_worker, cluster, source, name):
+    source.sql("CREATE TABLE t AS SELECT 1 AS id")
+    worker = make_worker().start(capture(source, name))
+    wait_for_offset(worker, name)
+    survey(worker, name)
+    source.sql("INSERT INTO t VALUES (2)")
+    catch_up(worker, source, name)
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+    admin.delete_topics([topic := f"{name}.public.t"])[topic].result(TIMEOUT)
+    assert "has lost its topic" in wait_for("the gap", lambda: worker.task(name).get("last_gap"), TIMEOUT)["message"]
+
+
+@pytest.mark.long
 def test_a_reread_removes_rows_whose_deletes_were_once_skipped(make_worker, source, copy, name):
     source.sql(TABLE)
     settings = default_sink(copy, f"{name}.public.t", f"{name}_sink")

@@ -171,7 +171,7 @@ impl Source for ChangeSource {
                 let stored = stored.take().map(|offset| *offset);
                 if let Some(gaps) = stored.as_ref().and_then(|offset| offset.gaps.as_ref()) {
                     batch.recall_gaps(gaps.count, gaps.last_time_ms, gaps.with_earlier(&gaps.last));
-                } else if self.requests.clears_gaps {
+                } else if self.requests.clears_gaps || self.requests.was_reset {
                     batch.withdraw_gaps();
                 }
                 self.state = State::Starting(self.start(stored)?);

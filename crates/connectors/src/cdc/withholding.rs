@@ -23,6 +23,7 @@ use super::machine::position::Lsn;
 use super::machine::stored::{self, OffsetError};
 use super::records::definition::TableName;
 pub(crate) use facts::{CatalogTable, Past, Remembered};
+pub(crate) use memory::MAX_DROPPED_TABLES;
 use memory::Memory;
 use rules::Rules;
 use treatment::Treatment;

@@ -35,7 +35,7 @@ pub(crate) struct Backfill {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) partition: Option<u32>,
     /// The last row that was read.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "is_unstored")]
     pub(crate) last: Option<Bound>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) erasure: Option<Erasure>,
@@ -165,4 +165,8 @@ impl Reader {
         self.retry_at_ms = now_ms + waited_ms.clamp(RETRY_BACKOFF_MS, REPORT_AFTER_MS / 2);
         waited_ms >= REPORT_AFTER_MS
     }
+}
+
+fn is_unstored(last: &Option<Bound>) -> bool {
+    last.as_ref().is_none_or(|last| last.is_withheld)
 }

@@ -27,6 +27,9 @@ pub(crate) struct Bound {
     pub(crate) key: Key,
     /// Earlier keys that count as unread, because unread rows have moved to them.
     pub(crate) moved: BTreeSet<Key>,
+    /// Such a bound is not stored, so a restart reads the table from its first row. A snapshot has none.
+    #[serde(skip)]
+    pub(crate) is_withheld: bool,
 }
 
 impl Cursor {

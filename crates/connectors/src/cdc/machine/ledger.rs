@@ -125,6 +125,14 @@ impl Ledger {
     /// A new snapshot goes to topics that have records. `ends` has their ends by table. If this connector has written them,
     /// markers follow the snapshot. The rows of another connector may be current, so they stay.
     pub(crate) fn on_earlier_records(&mut self, mut ends: BTreeMap<u32, Cut>, are_own: bool) {
+        let is_partial = |table: &&u32| self.restricted.get(table).is_some_and(|it| *it != Readability::Once);
+        let partial: BTreeSet<_> = ends.keys().filter(is_partial).map(|table| self.name(*table)).collect();
+        if are_own && self.removes_rows == Some(true) && !partial.is_empty() {
+            let cause = "the snapshot settings leave out rows";
+            let gap =
+                format!("targets may keep rows that {} lost before this snapshot, because {cause}", subject(&partial));
+            self.report_gap(&gap, partial, true);
+        }
         ends.retain(|table, _| self.may_erase(*table));
         if are_own {
             for (index, (table, end)) in ends.into_iter().enumerate() {
@@ -140,7 +148,8 @@ impl Ledger {
             let names = ends.into_keys().map(|table| self.name(table)).collect();
             let gap = format!(
                 "the topic of {} has records of another connector, so targets may keep rows that were deleted since; if \
-                 this connector replaces that one, run {SNAPSHOT_COMMAND}; if both run, give each its own topic.prefix",
+                 this connector replaces that one, run {SNAPSHOT_COMMAND} NAME TABLE; if both run, give each its \
+                 own topic.prefix",
                 subject(&names)
             );
             self.report_gap(&gap, names, true);
@@ -153,15 +162,17 @@ impl Ledger {
         let mut deleted = Vec::new();
         for (table, state) in &mut tables.by_id {
             let earlier = std::mem::replace(&mut state.topic_id, ids.get(table).copied());
-            if earlier.is_some() && earlier != state.topic_id && self.may_erase(*table) {
-                deleted.push(*table);
+            if earlier.is_some() && earlier != state.topic_id {
+                deleted.push(TableDifference {
+                    table: *table,
+                    name: state.name.clone(),
+                    difference: Difference::LostTopic,
+                });
             }
         }
+        deleted.retain(|finding| tables.is_streamed(finding.table));
         self.set_tables(tables);
-        for table in deleted {
-            self.request_erasure(table, Cause::Loss);
-            self.notices.push(Notice::Progress(format!("table {} has lost its topic{BACKFILL}", self.name(table))));
-        }
+        self.settle(deleted, |_| true);
     }
 
     /// The stream has reached the survey's position. If the offset has a cursor, the survey is that snapshot's.
@@ -343,7 +354,7 @@ impl Ledger {
         for TableDifference { table, name, difference } in findings {
             if difference.needs_erasure() && self.may_erase(table) {
                 let (description, damage) = difference.describe();
-                let cause = if matches!(damage, Damage::Known(_)) { Cause::Loss } else { Cause::Maintenance };
+                let cause = if matches!(damage, Damage::Suspected(_)) { Cause::Maintenance } else { Cause::Loss };
                 self.request_erasure(table, cause);
                 self.notices.push(Notice::Progress(format!("table {name} {description}{BACKFILL}")));
                 continue;

@@ -204,7 +204,7 @@ impl Stored {
         };
         let moved = field("vltava_snapshot_moved", &self.vltava_snapshot_moved)?.unwrap_or_default();
         let last = match (self.vltava_snapshot_order, field("vltava_snapshot_key", &self.vltava_snapshot_key)?) {
-            (Some(order), Some(key)) => Some(Bound { order, key, moved }),
+            (Some(order), Some(key)) => Some(Bound { order, key, moved, is_withheld: false }),
             (Some(_), None) => return Err(OffsetError::Incomplete("vltava_snapshot_order", "vltava_snapshot_key")),
             (None, Some(_)) => return Err(OffsetError::Incomplete("vltava_snapshot_key", "vltava_snapshot_order")),
             (None, None) => None,

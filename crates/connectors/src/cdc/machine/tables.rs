@@ -84,6 +84,8 @@ pub(crate) enum Difference {
     PartitionAttached(u32),
     /// A router has merged its topic with that of a truncated table.
     TruncatedWithOther,
+    /// Its topic was deleted.
+    LostTopic,
     Renamed,
     /// It has the name, and so the topic, of a table that was dropped or renamed.
     Replaced,
@@ -447,7 +449,7 @@ impl Difference {
     /// Whether a backfill that ends with an erasure repairs its damage. A sink does not change its table's key.
     pub(crate) const fn needs_erasure(self) -> bool {
         let is_lasting = matches!(self, Self::Unpublished | Self::Deficient(_) | Self::KeyChanged);
-        let has_damage = !matches!(self.describe().1, Damage::None);
+        let has_damage = !matches!(self.describe().1, Damage::None) || matches!(self, Self::LostTopic);
         has_damage && !is_lasting && !matches!(self, Self::Dropped | Self::Renamed)
     }
 
@@ -470,6 +472,7 @@ impl Difference {
             Self::ColumnsChanged => ("has new or changed columns", Damage::None),
             Self::PartitionAttached(_) => ("has an attached partition", Damage::None),
             Self::TruncatedWithOther => ("may share its target with a truncated table", Damage::None),
+            Self::LostTopic => ("has lost its topic", Damage::None),
             Self::Renamed => {
                 ("was renamed", Known("the topic of that name keeps its rows, and gets none of its changes"))
             }

@@ -24,19 +24,19 @@ pub(crate) struct Order {
 }
 
 impl Order {
-    /// `None` for a table that has no key and is not worth sorting, or that has no columns.
+    /// `None` for a table that has no published key and is not worth sorting, or that has no columns.
     pub(crate) fn new(definition: &Definition, sorts_keyless: bool) -> Option<Self> {
-        Self::storable(definition, &definition.row_identity).or_else(|| {
-            let is_sorted = |column: &&Column| !column.is_generated && column.treatment == Treatment::Published;
-            let columns: Vec<_> = definition.columns.iter().filter(is_sorted).cloned().collect();
-            (sorts_keyless && !columns.is_empty()).then_some(Self { columns, is_digest: true })
-        })
-    }
-
-    /// As [`Order::of`], but also `None` if a column is withheld, since the offset holds a row's values in the order.
-    pub(crate) fn storable(definition: &Definition, names: &[String]) -> Option<Self> {
-        Self::of(definition, names)
-            .filter(|it| it.columns.iter().all(|column| column.treatment == Treatment::Published))
+        let identity = Self::of(definition, &definition.row_identity);
+        if identity.as_ref().is_some_and(|order| !order.is_withheld()) {
+            return identity;
+        }
+        // The old row of a change may have only the identity's columns.
+        let mut columns = identity.map(|order| order.columns).unwrap_or_default();
+        columns.retain(is_published);
+        if columns.is_empty() {
+            columns.extend(definition.columns.iter().filter(|it| !it.is_generated && is_published(it)).cloned());
+        }
+        (sorts_keyless && !columns.is_empty()).then_some(Self { columns, is_digest: true })
     }
 
     /// `None` if there are no names, or one is not that of a column.
@@ -44,6 +44,11 @@ impl Order {
         let column = |name: &String| definition.columns.iter().find(|column| column.name == *name);
         let columns: Vec<_> = names.iter().map(|name| column(name).cloned()).collect::<Option<_>>()?;
         (!columns.is_empty()).then_some(Self { columns, is_digest: false })
+    }
+
+    /// Whether a row's values in this order must stay out of the offset.
+    fn is_withheld(&self) -> bool {
+        !self.columns.iter().all(is_published)
     }
 
     pub(crate) const fn has_ties(&self) -> bool {
@@ -102,7 +107,7 @@ impl Order {
     }
 
     pub(crate) fn bound_at(&self, key: Vec<String>) -> Bound {
-        Bound { order: self.checksum(), key, moved: BTreeSet::new() }
+        Bound { order: self.checksum(), key, moved: BTreeSet::new(), is_withheld: self.is_withheld() }
     }
 
     /// Whether `key` follows `bound`. The database compares what depends on a collation or on a type's own rules.
@@ -137,4 +142,8 @@ impl Order {
         };
         key.iter().zip(&self.columns).map(literal).collect::<Vec<_>>().join(", ")
     }
+}
+
+fn is_published(column: &Column) -> bool {
+    column.treatment == Treatment::Published
 }

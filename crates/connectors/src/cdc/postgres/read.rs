@@ -145,8 +145,7 @@ impl Read {
         }
         let Some((table, from, published)) = lock_known(*oid, session, batch).await? else { return Ok(None) };
         let definition = &table.definition;
-        let order =
-            [&definition.row_identity, &definition.key].into_iter().find_map(|it| Order::storable(definition, it));
+        let order = Order::of(definition, &definition.row_identity).or_else(|| Order::of(definition, &definition.key));
         let after = order.as_ref().zip(last.as_ref()).filter(|(order, last)| order.checksum() == last.order);
         let after = after.map_or_else(|| "true".to_owned(), |(order, last)| order.after(last));
         let mut filter = filter.clone();

@@ -184,8 +184,7 @@ impl Run {
 
     /// A deleted topic lacks the rows that do not change again.
     async fn identify_topics(&mut self, batch: &SourceBatch) {
-        let may_reread = self.session.machine.removes_rows() == Some(true) && self.read.is_none();
-        if may_reread && self.identify_at <= Instant::now() {
+        if self.read.is_none() && self.identify_at <= Instant::now() {
             // The next lookup makes up for one that fails.
             drop(timeout(IDENTIFY_TIMEOUT, topics::identify(&mut self.session)).await);
             self.identify_at = Instant::now() + IDENTIFY_INTERVAL;

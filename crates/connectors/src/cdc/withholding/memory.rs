@@ -11,6 +11,9 @@ use super::{CatalogTable, alignment};
 use crate::cdc::machine::position::Lsn;
 use crate::cdc::records::definition::TableName;
 
+/// The newest dropped tables whose names are kept for a restore. Partitions may be dropped every day.
+pub(crate) const MAX_DROPPED_TABLES: usize = 1000;
+
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Memory {
@@ -26,6 +29,9 @@ pub(super) struct Memory {
     /// The tables that the include lists have always left out.
     #[serde(skip_serializing_if = "BTreeSet::is_empty", with = "differences")]
     omitted: BTreeSet<u32>,
+    /// The checksums of the included names that such tables have taken. A restored table has only its name.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    omitted_names: BTreeSet<u32>,
     /// The other tables if there are such lists, each with a checksum of its last included name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     included: BTreeMap<u32, u32>,
@@ -131,8 +137,10 @@ impl Memory {
         let present = self.tables.iter().filter(|(oid, _)| existing.contains_key(oid));
         let names: BTreeSet<_> = present.map(|(_, known)| &known.name).collect();
         let stays = |known: &KnownTable| !names.contains(&known.name) && known.relies_on_earlier_names(rules);
+        let absent = self.tables.iter().rev().filter(|(oid, known)| !existing.contains_key(oid) && stays(known));
+        let kept: BTreeSet<_> = absent.map(|(oid, _)| oid).take(MAX_DROPPED_TABLES).collect();
         let known = self.tables.keys().chain(&self.omitted).chain(self.included.keys());
-        let missing = known.filter(|oid| !existing.contains_key(oid) && !stays(self.table(**oid)));
+        let missing = known.filter(|oid| !existing.contains_key(oid) && !kept.contains(oid));
         let mut dropped: BTreeMap<_, _> =
             missing.map(|oid| (*oid, self.dropped.get(oid).copied().unwrap_or(position))).collect();
         let mut has_changed = dropped != self.dropped;
@@ -235,6 +243,7 @@ impl Memory {
         let is_edited = self.is_edited(rules, Level::Schema) || self.is_edited(rules, Level::Table);
         if !rules.has_include_list(Level::Schema) && !rules.has_include_list(Level::Table) {
             self.omitted.clear();
+            self.omitted_names.clear();
             self.included.clear();
             return is_edited;
         }
@@ -248,6 +257,9 @@ impl Memory {
                 continue;
             }
             let checksum = crc32c::crc32c(name.to_string().as_bytes());
+            if self.omitted_names.contains(&checksum) && !self.included.contains_key(oid) {
+                has_changed |= self.omitted.insert(*oid);
+            }
             if !self.omitted.contains(oid)
                 || rules.spell_out(Level::Table, &name.to_string())
                 || self.included.values().any(|other| *other == checksum)
@@ -255,7 +267,10 @@ impl Memory {
                 || self.is_newly_included(rules, Level::Table, &name.to_string())
             {
                 self.omitted.remove(oid);
+                self.omitted_names.remove(&checksum);
                 has_changed |= self.included.insert(*oid, checksum) != Some(checksum);
+            } else {
+                has_changed |= self.omitted_names.insert(checksum);
             }
         }
         has_changed

@@ -201,12 +201,17 @@ fn a_dropped_table_is_remembered_until_the_stream_has_passed_it() {
 
 #[test]
 fn a_table_that_is_dropped_and_restored_keeps_its_earlier_names() {
-    for (rule, renamed) in [("table.exclude.list=s.a", "s.b id ssn"), ("column.exclude.list=s.a.ssn", "s.a id tax")] {
+    for (rule, before, last) in [
+        ("table.exclude.list=s.a", "1 s.a id ssn", "s.b id ssn"),
+        ("column.exclude.list=s.a.ssn", "1 s.a id ssn", "s.a id tax"),
+        ("column.exclude.list=s.root.ssn", "0 s.root id ssn; 1<0 s.a id ssn", "s.a id ssn"),
+        ("table.include.list=s.b.*", "1 s.a id ssn", "s.b id ssn"),
+    ] {
         let withholding = withholding(rule);
-        withholding.start(&Past::None, &[], &catalog("1 s.a id ssn")).unwrap();
-        withholding.survey(&catalog(&format!("1 {renamed}"))).unwrap();
+        withholding.start(&Past::None, &[], &catalog(before)).unwrap();
+        withholding.survey(&catalog(&format!("1 {last}"))).unwrap();
         withholding.forget_dropped(&BTreeMap::new(), Lsn(10), Lsn(10));
-        let warnings = withholding.survey(&catalog(&format!("2 {renamed}"))).unwrap();
+        let warnings = withholding.survey(&catalog(&format!("2 {last}"))).unwrap();
         assert!(warnings[0].contains("stays withheld"), "{rule}");
     }
 }

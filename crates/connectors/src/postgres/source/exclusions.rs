@@ -10,6 +10,7 @@ use vltava_pattern::Pattern;
 
 use super::select::stored_format;
 use super::table::Name;
+use crate::cdc::withholding::MAX_DROPPED_TABLES;
 use crate::compressed;
 
 const NAMES: &str = "table.blacklist";
@@ -37,14 +38,13 @@ struct Memory {
     matched: BTreeSet<String>,
     /// The excluded ones, by OID.
     tables: BTreeMap<u32, Known>,
-    /// The renamed ones that the catalog lacks, as during a restore or in a wrong database.
+    /// Those that the catalog lacks, as during a restore or in a wrong database. The oldest is first.
     absent: Vec<Known>,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 struct Known {
     last_name: Name,
-    is_partition: bool,
     /// Its own and its ancestors' names that a rule has matched.
     names: BTreeSet<Name>,
 }
@@ -165,8 +165,7 @@ impl Exclusions {
                 names.extend(earlier.chain([name]).filter(|name| self.matches(name)).cloned());
             }
             if !names.is_empty() {
-                let is_partition = table.parent.is_some();
-                excluded.insert(table.oid, Known { last_name: table.name.clone(), is_partition, names });
+                excluded.insert(table.oid, Known { last_name: table.name.clone(), names });
             }
         }
         excluded
@@ -176,12 +175,12 @@ impl Exclusions {
     fn absent(&self, present: &BTreeMap<u32, Known>) -> Vec<Known> {
         let taken: BTreeSet<_> = present.values().map(|it| (&it.last_name.schema, &it.last_name.table)).collect();
         let is_absent = |known: &&Known| {
-            !known.is_partition
-                && !taken.contains(&(&known.last_name.schema, &known.last_name.table))
+            !taken.contains(&(&known.last_name.schema, &known.last_name.table))
                 && !self.matches(&known.last_name)
                 && known.names.iter().any(|name| self.matches(name))
         };
-        self.memory.known().filter(is_absent).cloned().collect()
+        let mut absent: Vec<_> = self.memory.known().filter(is_absent).cloned().collect();
+        absent.split_off(absent.len().saturating_sub(MAX_DROPPED_TABLES))
     }
 
     fn matches(&self, name: &Name) -> bool {

@@ -406,5 +406,5 @@ fn key(id: u32) -> Key {
 }
 
 fn bound(id: u32) -> Bound {
-    Bound { order: 0, key: key(id), moved: BTreeSet::new() }
+    Bound { order: 0, key: key(id), moved: BTreeSet::new(), is_withheld: false }
 }
