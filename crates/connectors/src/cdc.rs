@@ -13,7 +13,7 @@ mod records;
 mod settings;
 mod source;
 mod values;
-mod withholding;
+pub(crate) mod withholding;
 
 pub(crate) use records::options::placeholder;
 pub use source::ChangeSource;

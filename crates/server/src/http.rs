@@ -59,8 +59,6 @@ const LAST_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The largest head of a request.
 const MAX_HEAD_BYTES: usize = 16 * 1024;
 
-/// The format that Prometheus asks for and every scraper reads.
-
 /// The node's lifecycle phase.
 #[derive(Clone)]
 pub enum Phase {
