@@ -48,7 +48,7 @@ def test_elsewhere_than_on_a_terminal_each_line_is_an_object_with_fields(make_cl
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("levels", ["", "info,openraft=warn,vltava::logging=debug"], ids=["default", "debug"])
+@pytest.mark.parametrize("levels", ["", "info,openraft=warn,vltava_server::logging=debug"], ids=["default", "debug"])
 def test_raft_warnings_about_a_dead_node_are_limited_unless_debugging(make_cluster, monkeypatch, levels):
     if levels:
         monkeypatch.setenv("VLTAVA_LOG", levels)

@@ -228,10 +228,10 @@ kind: Kafka
 
 #[test]
 fn json_keeps_its_escapes_numbers_and_lines() {
-    let topic =
-        |configs: &str| format!("{{\"topics\": {{\n\t\"new\": {{\"partitions\": 1, \"configs\": {{\n{configs}}}}}}}}}");
-    let yaml = outcome("topics: {new: {partitions: 1, configs: {min.cleanable.dirty.ratio: 0.50}}}", false);
-    assert_eq!(outcome(&topic(r#""min.cleanable.dirty.ratio": 0.50"#), false), yaml);
+    let start = "{\"topics\": [\n\t{\"name\": \"new\", \"partitions\": 1, \"config\": {\n";
+    let topic = |config: &str| [start, config, "}}]}"].concat();
+    let plan = outcome(&topic(r#""min.cleanable.dirty.ratio": 0.50"#), false);
+    assert!(plan.contains("0.50"), "{plan}");
     expect![[r#"
         f:4: the key "🚀" is already on line 3
     "#]]

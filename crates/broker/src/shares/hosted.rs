@@ -23,7 +23,8 @@ pub(crate) struct HostedPartition {
     pub log: Arc<Partition>,
     pub leader_epoch: LeaderEpoch,
     pub owner: u64,
-    pub waiters: Arc<Waiters>,
+    /// By whether they read only committed records. Such a fetch must not hold back one that may take more.
+    pub waiters: [Arc<Waiters>; 2],
     /// Why dead letters cannot be written.
     pub(super) problem: Mutex<Option<String>>,
     /// Held from a read to its acquisition, so that members do not read the same records.
@@ -59,7 +60,7 @@ impl HostedPartition {
             log,
             leader_epoch,
             owner: random::u64().max(1),
-            waiters: Arc::default(),
+            waiters: Default::default(),
             problem: Mutex::default(),
             reader: tokio::sync::Mutex::default(),
             started: Instant::now(),

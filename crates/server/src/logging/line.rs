@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
 
-const TARGET: &str = "vltava::logging";
+const TARGET: &str = "vltava_server::logging";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Format {

@@ -93,7 +93,8 @@ impl<'a> Poll<'a> {
             // A fetch that waits for more bytes, or takes no records, must not hold back the others.
             if self.min_bytes <= 1 && self.demand.max_records > 0 {
                 for hosted in ready {
-                    self.waiters.entry(hosted.owner).or_insert_with(|| hosted.waiters.push(&self.session.changed));
+                    let waiters = &hosted.waiters[usize::from(self.config.is_read_committed)];
+                    self.waiters.entry(hosted.owner).or_insert_with(|| waiters.push(&self.session.changed));
                 }
             }
             tokio::select! {

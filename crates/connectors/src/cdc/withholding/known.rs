@@ -21,6 +21,9 @@ pub(super) struct KnownTable {
     pub(super) related_names: BTreeSet<TableName>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_partitioned: bool,
+    /// Whether it has ever been a partition, or has inherited from a table.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_child: bool,
     /// By number. Dropped ones stay, since the stream may still have their values.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) columns: BTreeMap<i16, KnownColumn>,
@@ -44,6 +47,7 @@ impl KnownTable {
         names: BTreeSet::new(),
         related_names: BTreeSet::new(),
         is_partitioned: false,
+        is_child: false,
         columns: BTreeMap::new(),
     };
 
@@ -51,6 +55,7 @@ impl KnownTable {
     pub(super) fn observe(&mut self, rules: &Rules, table: &CatalogTable, sources: &[&Self], bases: &[&Self]) {
         self.name = table.name.to_string();
         self.is_partitioned |= table.is_partitioned;
+        self.is_child |= table.parent.is_some() || !bases.is_empty();
         self.names.insert(table.name.clone());
         self.names.extend(sources.iter().flat_map(|source| &source.names).cloned());
         self.related_names.extend(bases.iter().flat_map(|base| &base.names).cloned());

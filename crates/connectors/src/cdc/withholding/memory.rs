@@ -11,7 +11,7 @@ use super::{CatalogTable, alignment};
 use crate::cdc::machine::position::Lsn;
 use crate::cdc::records::definition::TableName;
 
-/// The newest dropped tables whose names are kept for a restore. Partitions may be dropped every day.
+/// How many dropped tables are remembered for a restore. Partitions may be dropped every hour, so they are forgotten first.
 pub(crate) const MAX_DROPPED_TABLES: usize = 1000;
 
 #[derive(Default, Serialize, Deserialize)]
@@ -29,9 +29,9 @@ pub(super) struct Memory {
     /// The tables that the include lists have always left out.
     #[serde(skip_serializing_if = "BTreeSet::is_empty", with = "differences")]
     omitted: BTreeSet<u32>,
-    /// The checksums of the included names that such tables have taken. A restored table has only its name.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    omitted_names: BTreeSet<u32>,
+    /// Those of them whose last name is included, each with its checksum. A restored table has only its name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    omitted_names: BTreeMap<u32, u32>,
     /// The other tables if there are such lists, each with a checksum of its last included name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     included: BTreeMap<u32, u32>,
@@ -121,6 +121,7 @@ impl Memory {
     /// In another database, each table counts as dropped, so that the one with its name replaces it.
     pub(super) fn forget_oids(&mut self) {
         self.tables = (0..=u32::MAX).rev().zip(std::mem::take(&mut self.tables).into_values()).collect();
+        self.omitted_names = (0..=u32::MAX).rev().zip(std::mem::take(&mut self.omitted_names).into_values()).collect();
         self.omitted.clear();
         self.included.clear();
         self.dropped.clear();
@@ -137,8 +138,10 @@ impl Memory {
         let present = self.tables.iter().filter(|(oid, _)| existing.contains_key(oid));
         let names: BTreeSet<_> = present.map(|(_, known)| &known.name).collect();
         let stays = |known: &KnownTable| !names.contains(&known.name) && known.relies_on_earlier_names(rules);
-        let absent = self.tables.iter().rev().filter(|(oid, known)| !existing.contains_key(oid) && stays(known));
-        let kept: BTreeSet<_> = absent.map(|(oid, _)| oid).take(MAX_DROPPED_TABLES).collect();
+        let mut absent =
+            Vec::from_iter(self.tables.iter().filter(|(oid, it)| !existing.contains_key(oid) && stays(it)));
+        absent.sort_by_key(|(_, known)| !known.is_child);
+        let kept: BTreeSet<_> = absent.into_iter().rev().map(|(oid, _)| oid).take(MAX_DROPPED_TABLES).collect();
         let known = self.tables.keys().chain(&self.omitted).chain(self.included.keys());
         let missing = known.filter(|oid| !existing.contains_key(oid) && !kept.contains(oid));
         let mut dropped: BTreeMap<_, _> =
@@ -249,7 +252,9 @@ impl Memory {
         }
         let mut has_changed = false;
         for CatalogTable { oid, name, .. } in tables {
+            let last_name = self.omitted_names.remove(oid);
             if !rules.include(name) {
+                has_changed |= last_name.is_some();
                 if is_edited || !self.included.contains_key(oid) {
                     self.included.remove(oid);
                     has_changed |= self.omitted.insert(*oid);
@@ -257,8 +262,10 @@ impl Memory {
                 continue;
             }
             let checksum = crc32c::crc32c(name.to_string().as_bytes());
-            if self.omitted_names.contains(&checksum) && !self.included.contains_key(oid) {
-                has_changed |= self.omitted.insert(*oid);
+            if !self.included.contains_key(oid)
+                && self.omitted_names.extract_if(.., |_, it| *it == checksum).count() > 0
+            {
+                self.omitted.insert(*oid);
             }
             if !self.omitted.contains(oid)
                 || rules.spell_out(Level::Table, &name.to_string())
@@ -267,11 +274,14 @@ impl Memory {
                 || self.is_newly_included(rules, Level::Table, &name.to_string())
             {
                 self.omitted.remove(oid);
-                self.omitted_names.remove(&checksum);
                 has_changed |= self.included.insert(*oid, checksum) != Some(checksum);
             } else {
-                has_changed |= self.omitted_names.insert(checksum);
+                self.omitted_names.insert(*oid, checksum);
+                has_changed |= last_name != Some(checksum);
             }
+        }
+        while self.omitted_names.len() > MAX_DROPPED_TABLES {
+            self.omitted_names.pop_first();
         }
         has_changed
     }

@@ -215,3 +215,22 @@ fn a_table_that_is_dropped_and_restored_keeps_its_earlier_names() {
         assert!(warnings[0].contains("stays withheld"), "{rule}");
     }
 }
+
+#[test]
+fn dropped_partitions_displace_no_renamed_table() {
+    let withholding = withholding("column.exclude.list=s.(a|root).ssn");
+    let partitions: String = (3..1100).map(|oid| format!("; {oid}<2 s.part{oid} id ssn")).collect();
+    withholding.start(&Past::None, &[], &catalog(&format!("1 s.a id ssn; 2 s.root id ssn{partitions}"))).unwrap();
+    withholding.survey(&catalog("1 s.a id tax")).unwrap();
+    withholding.forget_dropped(&BTreeMap::new(), Lsn(10), Lsn(10));
+    assert!(withholding.survey(&catalog("2000 s.a id tax")).unwrap()[0].contains("s.a.tax stays withheld"));
+}
+
+#[test]
+fn a_name_that_an_omitted_table_has_left_is_free() {
+    let withholding = withholding("table.include.list=s.b.*");
+    withholding.start(&Past::None, &[], &catalog("1 s.a id")).unwrap();
+    for (tables, warnings) in [("1 s.b id", 1), ("1 s.a id", 0), ("1 s.a id; 2 s.b id", 0)] {
+        assert_eq!(withholding.survey(&catalog(tables)).unwrap().len(), warnings, "{tables}");
+    }
+}

@@ -38,13 +38,14 @@ struct Memory {
     matched: BTreeSet<String>,
     /// The excluded ones, by OID.
     tables: BTreeMap<u32, Known>,
-    /// Those that the catalog lacks, as during a restore or in a wrong database. The oldest is first.
+    /// Those that the catalog lacks, as during a restore or in a wrong database.
     absent: Vec<Known>,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 struct Known {
     last_name: Name,
+    is_partition: bool,
     /// Its own and its ancestors' names that a rule has matched.
     names: BTreeSet<Name>,
 }
@@ -165,7 +166,8 @@ impl Exclusions {
                 names.extend(earlier.chain([name]).filter(|name| self.matches(name)).cloned());
             }
             if !names.is_empty() {
-                excluded.insert(table.oid, Known { last_name: table.name.clone(), names });
+                let is_partition = table.parent.is_some();
+                excluded.insert(table.oid, Known { last_name: table.name.clone(), is_partition, names });
             }
         }
         excluded
@@ -180,6 +182,7 @@ impl Exclusions {
                 && known.names.iter().any(|name| self.matches(name))
         };
         let mut absent: Vec<_> = self.memory.known().filter(is_absent).cloned().collect();
+        absent.sort_by_key(|known| !known.is_partition);
         absent.split_off(absent.len().saturating_sub(MAX_DROPPED_TABLES))
     }
 
