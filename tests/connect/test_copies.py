@@ -328,7 +328,7 @@ def test_a_deleted_topic_is_filled_again(make_worker, cluster, database, case):
 
 @pytest.mark.long
 def test_the_deleted_topic_of_a_table_without_a_key_is_a_gap(make_worker, cluster, source, name):
-    source.sql("CREATE TABLE t AS SELECT 1 AS id")
+    source.sql("CREATE TABLE t AS SELECT 1 AS id; ALTER TABLE t REPLICA IDENTITY FULL")
     worker = make_worker().start(capture(source, name))
     wait_for_offset(worker, name)
     survey(worker, name)
@@ -384,6 +384,7 @@ def test_a_reread_does_not_stop_a_shared_target(make_worker, cluster, source, co
         expect_rows(copy, "SELECT count(*) FROM t", str(12 + gaps))
         assert worker.task(shared)["gaps"] == gaps
         expire(cluster, topics[0], 15)
+    expire(cluster, topics[0], -1)
     source.sql("VACUUM FULL t")
     survey(worker, name)
     wait_for("the warning", lambda: "has removed no rows" in str(worker.task(shared).get("warnings")), TIMEOUT)

@@ -33,7 +33,7 @@ fn size(topic: &str, partition: u64, time: u64) -> u64 {
             if age < 8 { 4 * mean * (age + 1).min(3) } else { 0 }
         }
         // A replay fills one partition for three hours on every third day.
-        _ if topic == "export" => mean * if day % 3 == 0 && (9..12).contains(&hour) { 30 } else { 1 },
+        _ if topic == "export" => mean * if day.is_multiple_of(3) && (9..12).contains(&hour) { 30 } else { 1 },
         // It peaks at noon, and loses a segment to retention once a week.
         _ => mean + mean * (12 - hour.abs_diff(12)) / 24 + GIB * ((day + partition) % 7) / 7,
     }
